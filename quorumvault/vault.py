@@ -21,7 +21,7 @@ from quorumvault._io.account import Account, Pool
 from quorumvault._io.transport import Transport
 from quorumvault._protocol import operations, recovery
 from quorumvault._protocol.account_name import NameCheck
-from quorumvault._protocol.confirmed_status import Confirmation, confirmed_status
+from quorumvault._protocol.confirmed_status import confirmed_status
 from quorumvault._protocol.nodes import Endpoint
 from quorumvault._protocol.password import Guess, other_form, password_bytes
 from quorumvault._protocol.sealing import MAX_BACKUP_KEY_BYTES
@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from quorumvault._io.token import Token
+    from quorumvault._protocol.confirmation import Confirmation
     from quorumvault._protocol.record import RecordStatus
     from quorumvault._protocol.registration import Registered
     from quorumvault.state_store import StateStore

@@ -6,7 +6,6 @@ such call.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quorumvault._protocol import record, succession
@@ -16,22 +15,8 @@ from quorumvault._protocol.session import Session, log
 from quorumvault_engines.api import RecordAnswer
 
 if TYPE_CHECKING:
+    from quorumvault._protocol.confirmation import Confirmation
     from quorumvault._protocol.effect import Flow
-
-
-@dataclass(slots=True)
-class Confirmation:
-    """The wish that a second data center shows the same status.
-
-    Attributes:
-        required: the call fails without it. Otherwise the call only warns.
-        was_missed: a call has waited for it in vain, so further calls with this wish do not wait
-            if they see the device's own registration.
-
-    """
-
-    required: bool
-    was_missed: bool = False
 
 
 def confirmed_status(session: Session, confirmation: Confirmation) -> Flow[record.RecordStatus]:

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from msgspec.structs import replace
 
 from quorumvault._io.state_file import StateFile
-from quorumvault._protocol.confirmed_status import Confirmation
-from quorumvault._protocol.record import RecordStatus
+from quorumvault._protocol.confirmation import Confirmation
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+    from quorumvault._protocol.record import RecordStatus
     from quorumvault._protocol.state import State
     from quorumvault.vault import Vault
 
@@ -72,6 +72,8 @@ class LazyVault:
         self, *, required: bool, timeout_s: float | None = None
     ) -> RecordStatus | None:
         """Like `confirmed_status`, but None for a fake, or a wrapper with only public methods."""
+        from quorumvault._protocol.record import RecordStatus  # noqa: PLC0415 - a backup needs no SDK
+
         ask = getattr(self.open(), "_confirmed_status", None)
         shared = None if required else self._shared
         if shared and time.monotonic() - self._answered_at > MISS_LIFE_S:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NoReturn
 import msgspec
 import typer
 
-from quorumvault._protocol.confirmed_status import Confirmation
+from quorumvault._protocol.confirmation import Confirmation
 from quorumvault._protocol.password import password_bytes
 from quorumvault._protocol.record import was_used
 from quorumvault.cli.exits import Exit, Failure, failing
