@@ -88,7 +88,12 @@ def test_status_counts_a_dead_node_and_a_lost_hsm_and_then_shows_the_lost_quorum
         shown = status(vault)
         assert shown.returncode == 5
         assert "no-quorum: the vault is down" in shown.stdout
-        assert "Next: start the nodes that do not answer" in shown.stdout
+        # A node counts as running for two seconds after its last frame.
+        wait_until(
+            lambda: not any(line["running"] for line in overview(vault)["nodes"][:3]),
+            "the dead nodes are no longer heard",
+        )
+        assert "start only those whose process has ended" in status(vault).stdout
     finally:
         away.rename(tokens)
         vault.restart(*(n for n in (1, 2, 3) if not vault.cluster.nodes[n].running))
