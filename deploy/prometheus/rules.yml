@@ -95,13 +95,29 @@ groups:
           step:quorumvault_calls_passed:avg1h > 25
           or step:quorumvault_calls_passed:avg1h{step="key"} offset 7d
           or label_replace(step:quorumvault_calls_passed:avg1h{step="key"} offset 7d, "step", "token", "", "")
+      - record: tenant:quorumvault_tokens_accepted:sum
+        expr: sum by (tenant) (quorumvault_tenant_tokens_total{result="accepted"})
+      # A Prometheus without data has only the nodes' average since their start. It uses that from its
+      # 5th to its 15th minute. The added hour keeps the average of a new process low.
+      - record: step:quorumvault_calls_passed:since_start5m
+        expr: |-
+          label_replace(
+            sum by (tenant) (
+              quorumvault_tenant_tokens_total{result="accepted",tenant!="quorumvault-probe"} offset 5m
+                / on (instance) group_left () (time() - process_start_time_seconds{job="quorumvault"} offset 5m + 3600)) * 300 / 3,
+            "step", "token", "", "")
+          unless on (tenant) last_over_time(tenant:quorumvault_tokens_accepted:sum[1d] offset 15m)
       # A short rush must not become usual, so this is at most twice the day's average.
       - record: step:quorumvault_calls_passed:usual5m
         expr: |-
           step:quorumvault_calls_passed:expected5m < 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d])
           or 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d]) and step:quorumvault_calls_passed:expected5m
-      - record: tenant:quorumvault_tokens_accepted:sum
-        expr: sum by (tenant) (quorumvault_tenant_tokens_total{result="accepted"})
+          or step:quorumvault_calls_passed:since_start5m > 25 and step:quorumvault_calls_passed:avg1h == 0
+      # This is 1 while at most 2 % of the usual calls pass, and else 0.
+      - record: step:quorumvault_calls_missing:bool
+        expr: |-
+          step:quorumvault_calls_passed:increase5m <= bool max_over_time(step:quorumvault_calls_passed:usual5m[1h]) / 50
+          or step:quorumvault_calls_passed:increase5m == bool 0
       - record: quorumvault:tokens_of_no_tenant:increase1m
         expr: |-
           60 * (sum(rate(quorumvault_requests_total{code="token"}[5m]))
@@ -124,16 +140,16 @@ groups:
           step:quorumvault_calls_passed:usual5m * on (tenant, step) group_right () (
             step:quorumvault_requests_failed:increase5m
               > bool on (tenant, step) group_left max_over_time(step:quorumvault_calls_passed:usual5m[1h]) / 4)
-      # Adds those up until a call passes. It never falls before that, so an outage pages all night.
+      # Adds those up until calls pass again, so an outage pages all night, and after a gap in the data.
       - record: step:quorumvault_calls_replaced:sum
         expr: |-
           (
-            step:quorumvault_calls_replaced:sum
+            (step:quorumvault_calls_replaced:sum > 0)
               + step:quorumvault_calls_replaced:usual5m * (time() - timestamp(step:quorumvault_calls_replaced:sum)) / 300
-            or step:quorumvault_calls_replaced:sum
+            or last_over_time(step:quorumvault_calls_replaced:sum[1h]) > 0
             or step:quorumvault_calls_replaced:usual5m
           )
-          and on (tenant, step) step:quorumvault_calls_passed:increase5m == 0
+          * on (tenant, step) group_left step:quorumvault_calls_missing:bool
           and on (tenant) quorumvault_tenant_keys
       # Accounts whose last guess was wrong. Every node counts all of them, and the median leaves out
       # a node that is catching up.

@@ -732,7 +732,7 @@ TokensRefused:
     quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
   clears:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x20 600x9 601+1x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x20 600x9 603+3x60"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+30x90"
     quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: ['{tenant="app",result="kid"}']
@@ -753,6 +753,38 @@ TokensRefused:
     quorumvault_tenant_keys{$1,tenant="app"}: "1x40 stale"
     at 36m: ['{tenant="app",result="iss"}']
     at 42m: []
+  Prometheus has a gap during the outage:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x39 _x15 900x20"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x39 _x15 1680+30x20"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x70 _x15 1x20"
+    at 89m: ['{tenant="app",result="kid"}']
+  an outage that has ended does not return with the next silence:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x9 930x30"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x9 300x30"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x70"
+    at 40m: ['{tenant="app",result="kid"}']
+    at 50m: []
+  one call in 300 still succeeds:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x30 9001+1x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 300+300x60"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
+    at 36m: ['{tenant="app",result="kid"}']
+    at 90m: ['{tenant="app",result="kid"}']
+  Prometheus begins without data during the outage:
+    process_start_time_seconds{$1}: "-86400x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "432000x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+300x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
+    at 6m: ['{tenant="app",result="kid"}']
+    at 90m: ['{tenant="app",result="kid"}']
+  Prometheus begins without data in a quiet night, while a stranger sends tokens:
+    process_start_time_seconds{$1}: "-86400x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "432000x3 432003+3x19 432060x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+300x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
+    at 3m: []
+    at 10m: []
+    at 60m: []
   the tenant is being set up:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "5x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="aud"}: "0+10x90"

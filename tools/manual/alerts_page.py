@@ -55,10 +55,13 @@ A weaker sign opens the ticket [UsersFailing](../runbooks/UsersFailing.md).
 
 | alerts | page if | what is usual | without a history |
 |---|---|---|---|
-| TokensRefused, AccountsNotFound | no call succeeds, and failing requests have taken the place \
+| TokensRefused, AccountsNotFound | at most 2 % of the usual calls succeed, \
+and failing requests have taken the place \
 of 40 usual calls | the calls of the last hour if there were over five a minute, and \
 otherwise the recoveries at the same time a week ago | A busy tenant needs a few minutes of \
-successful calls. A quiet one needs a week, and gets only the ticket until then |
+successful calls. If Prometheus starts during the outage, TokensRefused uses the calls that the \
+nodes have counted since their own start. \
+A quiet tenant needs a week with these rules, and gets only the ticket until then |
 | GuessesRunningOut, LockoutSpike | far more accounts than usual use all guesses | the losses for\
  each login, either on the last day or up to 13 days ago, whichever is lower, and at most 3 % | \
 The usual losses are 2 % of the logins |

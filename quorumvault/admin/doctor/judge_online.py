@@ -80,7 +80,7 @@ def cluster(found: Overview) -> Finding:
     """Report the verdict of `cluster status`."""
     if found.is_well:
         return ok("cluster", found.headline)
-    step = "solve the problems below; quorumvault cluster status shows when the vault is healthy"
+    step = "solve any problems below; quorumvault cluster status lists all reasons for this verdict"
     kind = fail if found.verdict == "no-quorum" else warn
     return kind("cluster", found.headline, found.next_step or step)
 
