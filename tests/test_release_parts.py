@@ -16,7 +16,7 @@ import pytest
 
 from tests.support import ROOT, machine
 from tests.support.deploy.compose_stack import PLACES, Stack
-from tools.runs.parts import GATE, PLATFORMS, SELECTIONS
+from tools.runs.parts import BUILDS, GATE, PLATFORMS, SELECTIONS
 
 OLD_MARKED = (
     "containers incidents upgrades images sites kubernetes machines packages desktops "
@@ -84,15 +84,17 @@ def test_an_old_target_for_marked_tests_runs_some_files_and_not_all():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("mark", "table"), [("gate", GATE), ("platform", PLATFORMS)])
+@pytest.mark.parametrize(("mark", "table"), [("gate", BUILDS + GATE), ("platform", PLATFORMS)])
 def test_every_file_belongs_to_exactly_one_part_of_the_gate_and_of_the_platforms(mark, table):
     marked = [shlex.join(part.command) for part in table if SELECTIONS[mark] in part.command]
     files = files_of_tests("test_*.py", "*_trial.py")
     assert [file for file in files if sum(collects(each, file) for each in marked) != 1] == []
-    assert {name for part in table for name in part.after} <= {part.name for part in table}
+    assert {name for part in table for name in part.after + part.needs} <= {
+        part.name for part in table
+    }
 
 
-@pytest.mark.parametrize(("module", "table"), [("gate", GATE), ("platforms", PLATFORMS)])
+@pytest.mark.parametrize(("module", "table"), [("gate", BUILDS + GATE), ("platforms", PLATFORMS)])
 def test_the_help_says_what_each_part_runs(module, table):
     argv = [sys.executable, "-S", "-m", f"tools.runs.{module}", "--help"]
     listed = subprocess.check_output(argv, cwd=ROOT, text=True).partition("parts:")[2]

@@ -11,30 +11,73 @@ permissions:
   contents: read
 
 jobs:
-  long-tests:
+  weekly:
+    if: github.event.schedule != '17 1 * * *'
     strategy:
       fail-fast: false
       matrix:
-        target: ${{ fromJSON(github.event.schedule == '17 1 * * *' && '["search"]' || '["gate", "platforms"]') }}
+        part:
+          - engines
+          - incidents
+          - sites
+          - clients
+          - compose
+          - debian
+          - compose-upgrade
+          - nodes
+          - kubernetes
+          - releases
+          - python-hosts
+          - backups
+          - other
+          - test-all
+          - platforms
     runs-on: [self-hosted, linux] # the tests install packages of Debian 12
-    timeout-minutes: 360
+    timeout-minutes: 720
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # some tests run earlier releases
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
-      - if: matrix.target == 'search'
-        run: sudo --preserve-env env "PATH=$PATH" make search MINUTES=300
-      - if: matrix.target == 'gate'
-        run: sudo --preserve-env env "PATH=$PATH" make gate
-      - if: matrix.target == 'platforms'
+      - if: matrix.part != 'platforms'
+        run: sudo --preserve-env env "PATH=$PATH" make gate ARGS=${{ matrix.part }}
+      - if: matrix.part == 'platforms'
         run: sudo --preserve-env env "PATH=$PATH" make platforms
       - if: always()
         uses: actions/upload-artifact@v6
         with:
-          name: logs-${{ matrix.target }}
+          name: results-${{ matrix.part }}
           path: |
+            tools/runs/gate-record.jsonl
             dist/gate
             dist/platform-logs
-            dist/search
+
+  search:
+    if: github.event.schedule == '17 1 * * *'
+    runs-on: [self-hosted, linux]
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v3
+      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      # A cache cannot be changed, so each run saves a new one and restores the newest.
+      - id: history
+        uses: actions/cache/restore@v5
+        with:
+          path: .search-history.json
+          key: search-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: search-
+      - run: sudo --preserve-env env "PATH=$PATH" make search MINUTES=300
+      - if: always()
+        uses: actions/cache/save@v5
+        with:
+          path: .search-history.json
+          key: ${{ steps.history.outputs.cache-primary-key }}
+      - if: always()
+        uses: actions/upload-artifact@v6
+        with:
+          name: logs-search
+          path: dist/search

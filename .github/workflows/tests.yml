@@ -11,7 +11,7 @@ permissions:
 jobs:
   tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
@@ -21,3 +21,9 @@ jobs:
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
       # The tests install programs into /usr/local, and mount file systems.
       - run: sudo --preserve-env env "PATH=$PATH" make test-all
+      # `make gate` accepts this result (docs/internals/releasing.md).
+      - if: always()
+        uses: actions/upload-artifact@v6
+        with:
+          name: result
+          path: dist/gate

@@ -44,14 +44,17 @@ def wake_ups(pid, thread):
     return int(re.search(r"(?m)^voluntary_ctxt_switches:\s+(\d+)", status)[1])
 
 
-def test_the_quota_wakes_no_sleeping_thread_and_leaves_no_cgroup_behind(busy):
+def test_the_quota_wakes_no_sleeping_thread_and_leaves_no_cgroup_behind(busy, capsys):
     skip_unless_mounting_is_allowed()  # who may do that may make cgroups
     own = cpu_quota._own_cgroup()
-    if not (own / "cpu.cfs_quota_us").exists():
-        pytest.skip("in version 2, a cgroup with processes can give no quota to a child")
     pid, sleeper = busy
     cgroups = Path(f"/proc/{pid}/cgroup").read_text()
     with cpu_quota.limited([pid], CORES):
+        if "signals pause the nodes" in capsys.readouterr().err:
+            # Only in version 2 can a cgroup with processes give no quota to a child.
+            assert not (own / "cpu.cfs_quota_us").exists()
+            assert Path(f"/proc/{pid}/cgroup").read_text() == cgroups
+            return
         (name,) = re.findall(r"quorumvault-bench-\w+", Path(f"/proc/{pid}/cgroup").read_text())
         before = wake_ups(pid, sleeper)
         assert cores_of(pid) < 1.3 * CORES

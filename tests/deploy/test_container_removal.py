@@ -81,3 +81,11 @@ def test_a_failed_removal_spares_no_other_container(containers, command, tmp_pat
     with contextlib.suppress(subprocess.CalledProcessError):
         COMMANDS[command](tmp_path)
     assert len(remaining()) == 1
+
+
+def test_a_volume_is_removed_with_the_unnamed_container_that_uses_it():
+    volume = f"{leftovers.TEST_PREFIX}leftover"
+    container = docker("create", f"--volume={volume}:/data", empty_image()).strip()
+    leftovers.remove("volume", {volume})
+    assert container not in docker("ps", "--all", "--quiet", "--no-trunc")
+    assert volume not in docker("volume", "ls", "--quiet").split()

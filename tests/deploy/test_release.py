@@ -45,7 +45,9 @@ def test_a_release_is_signed_and_a_build_in_another_folder_gives_the_same_bytes(
     first, second = tmp_path / "first", tmp_path / "another/folder"
     shell(f"git clone -q . {first}; umask 077; git clone -q . {second}", ROOT)
     shell(steps("Build").replace("-t ed25519", "-t ed25519 -N ''"), first)
-    assert "has NOT passed the gate" in (first / "dist/release-gate.txt").read_text()
+    verdict = shell("python3 -m tools.runs.record", first)
+    assert "passed the gate" in verdict
+    assert (first / "dist/release-gate.txt").read_text() == verdict
     release = (first / "dist/release").rename(tmp_path / "release")
     files = {each.name for each in release.iterdir()} - {"SHA256SUMS", "SHA256SUMS.sig"}
 

@@ -4,8 +4,10 @@ import re
 import subprocess
 
 import pytest
+import yaml
 
 from tests.support.docs.pages import ROOT
+from tools.runs.parts import GATE
 
 WORKFLOWS = sorted((ROOT / ".github/workflows").iterdir())
 
@@ -25,3 +27,8 @@ def test_every_command_is_a_target_of_make(workflow):
         call = re.search(r"\bmake (?:-C (\w+) )?([\w-]+)", command)
         assert call, command
         assert f"\n{call[2]}:" in (ROOT / (call[1] or "") / "Makefile").read_text()
+
+
+def test_each_part_of_the_gate_has_a_weekly_job():
+    jobs = yaml.safe_load((ROOT / ".github/workflows/scheduled.yml").read_text())["jobs"]
+    assert jobs["weekly"]["strategy"]["matrix"]["part"] == [*(x.name for x in GATE), "platforms"]

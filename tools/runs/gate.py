@@ -1,8 +1,7 @@
-"""`make gate`: runs all that a release needs on the last commit, in a fresh clone."""
+"""`make gate`: runs the parts that lack a pass for the last commit's product, in a clone."""
 
 from __future__ import annotations
 
-import argparse
 import fcntl
 import shutil
 import subprocess
@@ -10,105 +9,99 @@ import sys
 from collections.abc import Sequence
 
 from tools import ROOT
+from tools.runs.command_line import INTERRUPTED, PartsParser, run_here
 from tools.runs.parts import BUILDS, GATE, Part
-from tools.runs.record import Record, folder_of
+from tools.runs.record import LOGS, RECORD, Record, unchanged_commit
 from tools.runs.requirements import output, require
-from tools.runs.results import FAILED, Result, not_passed, table
+from tools.runs.results import FLAKY, INCOMPLETE, PASSED, Result, not_passed
 from tools.runs.runner import Runner, say
 
 AT_ONCE = 3
 """Parts wait much of the time, so it takes three to keep two cores busy."""
 CLONE = ROOT / "target/gate/source"
-CHANGES = ("status", "--porcelain", "--untracked-files=no")
-INTERRUPTED = 130
+IN_CLONE = ("git", "-C", str(CLONE), "--git-dir=.git")
 
 
-def clone_is_at(commit: str, status: Sequence[str] = ("status", "--porcelain")) -> bool:
-    git = ("git", "-C", str(CLONE), "--git-dir=.git")
-    is_unchanged = output(*git, *status) == ""
-    return is_unchanged and output(*git, "rev-parse", "HEAD") == commit
-
-
-def begin_or_resume(commit: str, parts: Sequence[Part]) -> Record:
-    """Resume an interrupted run of this commit if its clone is unchanged, or make a new clone."""
-    record = Record.load(commit)
-    if record and not record.is_finished and clone_is_at(commit):
-        say(f"Resuming the interrupted run. To begin anew instead, delete {folder_of(commit)}.")
-        return record
-    for folder in (folder_of(commit), CLONE):
-        if folder.exists():
-            shutil.rmtree(folder)
-    for arguments in (
-        ("clone", "--quiet", "--no-checkout", "--config=core.autocrlf=false", ROOT, CLONE),
-        ("-C", CLONE, "checkout", "--quiet", "--detach", commit),
+def check_out(record: Record) -> None:
+    """Each product gets a new clone. Further runs for that product keep the clone's builds."""
+    if output(*IN_CLONE, "config", "gate.product") != record.product and CLONE.exists():
+        shutil.rmtree(CLONE)
+    for argv in (
+        ("git", "init", "--quiet", str(CLONE)),
+        (*IN_CLONE, "config", "core.autocrlf", "false"),
+        (*IN_CLONE, "fetch", "--quiet", "--update-shallow", str(ROOT), record.commit),
+        (*IN_CLONE, "checkout", "--quiet", "--force", "--detach", record.commit),
+        (*IN_CLONE, "clean", "--quiet", "--force", "-d"),
+        (*IN_CLONE, "config", "gate.product", record.product),
     ):
-        argv = ["git", *arguments]
         subprocess.run(argv, check=True)
-    return Record(commit, [part.name for part in parts])
 
 
-def run_gate(parts: Sequence[Part]) -> int:
-    commit = output("git", "rev-parse", "HEAD")
-    if not commit or output("git", *CHANGES) != "":
-        sys.exit("The gate tests a commit. Commit or undo your changes first.")
-    record = begin_or_resume(commit, parts)
-    runner, earlier_s = Runner(CLONE, folder_of(commit), record.results), record.seconds
-
-    def save() -> None:
-        record.seconds = earlier_s + runner.seconds
-        record.save()
-
-    say(f"Testing commit {commit} in {CLONE}. The logs are in {folder_of(commit)}.")
-    runner.keep_logged_failures(parts)
-    runner.run(parts, AT_ONCE, on_result=save)
-    record.is_finished = not runner.was_interrupted
-    if record.is_finished and not clone_is_at(commit, CHANGES):
-        record.parts.append("clone")
-        record.results["clone"] = Result(FAILED, tests=f"files in {CLONE} changed during the run")
-    save()
-    with folder_of(commit).with_name("history.txt").open("a") as history:
-        history.write(f"{record.report()}\n\n")
-    say(f"\n{record.report()}")
-    return INTERRUPTED if runner.was_interrupted else int(not record.has_passed)
+def clone_is_at(commit: str) -> bool:
+    is_unchanged = output(*IN_CLONE, "status", "--porcelain", "--untracked-files=no") == ""
+    return is_unchanged and output(*IN_CLONE, "rev-parse", "HEAD") == commit
 
 
-def run_here(parts: Sequence[Part], logs: str, at_once: int) -> int:
-    """Run parts on the files of this checkout, and record no verdict."""
-    runner, names = Runner(ROOT, ROOT / logs), [part.name for part in parts]
-    runner.run(parts, at_once)
-    say(f"\n{table(names, runner.results)}")
-    return INTERRUPTED if runner.was_interrupted else int(bool(not_passed(names, runner.results)))
+def with_builds(parts: Sequence[Part]) -> list[Part]:
+    return [*BUILDS, *(part for part in GATE if part in parts)]
 
 
-def named_parts(parts: Sequence[Part], command: str) -> list[Part]:
-    """Return the parts that the command line names."""
-    names = [part.name for part in parts]
-    width = max(map(len, names))
-    parser = argparse.ArgumentParser(
-        usage=f'{command} [ARGS="PART ..."]',
-        epilog="\n".join(["parts:", *(f"  {part.name:{width}}  {part.summary}" for part in parts)]),
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
-    parser.add_argument("part", nargs="*", help="run only these parts")
-    chosen = parser.parse_args().part
-    if unknown := [name for name in chosen if name not in names]:
-        parser.error(f"there is no part {unknown[0]}; the parts are {', '.join(names)}")
-    return [part for part in parts if part.name in chosen]
+def run_in_clone(parts: Sequence[Part], record: Record) -> int:
+    def save(part: Part, result: Result) -> None:
+        if result.outcome == PASSED and not clone_is_at(record.commit):
+            result = Result(INCOMPLETE, result.seconds, "the clone changed during the run")
+            runner.results[part.name] = result
+        if part in GATE:
+            record.add(part.name, result)
+        elif result.outcome != PASSED:  # The next run must not reuse what this build has left.
+            output(*IN_CLONE, "config", "--unset", "gate.product")
 
-
-def main() -> int:
-    chosen = named_parts(GATE, "make gate")
     require()
-    if chosen:
-        parts = [part for part in GATE if part in chosen or part.name in BUILDS]
-        return run_here(parts, "dist/gate/parts", AT_ONCE)
     CLONE.parent.mkdir(parents=True, exist_ok=True)
     with CLONE.with_name("lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             sys.exit("The gate is already running in this clone. Wait for it, or interrupt it.")
-        return run_gate(GATE)
+        check_out(record)
+        say(f"Testing commit {record.commit} in {CLONE}. The logs are in {LOGS / record.began}.")
+        say(f"Each result goes into {RECORD}. You can commit that file at any time.")
+        runner = Runner(CLONE, LOGS / record.began, on_result=save)
+        runner.run(with_builds(parts), AT_ONCE)
+    lacking = not_passed((part.name for part in parts), runner.results)
+    return INTERRUPTED if runner.was_interrupted else int(bool(lacking))
+
+
+def main() -> int:
+    parser = PartsParser("make gate", (*BUILDS, *GATE))
+    parser.add_argument("--cause", metavar="TEXT", help="record why a part failed, and run nothing")
+    options, chosen = parser.parse()
+    runs_named_parts = bool(chosen) and options.cause is None
+    commit = unchanged_commit(allows_new_code=not runs_named_parts)
+    if not commit and runs_named_parts:
+        require()
+        say("Testing your working tree. It has new or changed files, so nothing is recorded.")
+        return run_here(with_builds(chosen), LOGS / "parts", AT_ONCE)
+    if not commit:
+        sys.exit("The gate tests a commit. Commit or undo your changes first.")
+
+    record, exit_code = Record(commit, GATE), 0
+    lacking = [part for part in GATE if record.result(part.name).outcome not in (PASSED, FLAKY)]
+    if options.cause is not None:
+        if len(chosen) != 1 or not options.cause.strip():
+            parser.error("--cause needs one part and a text")
+        if not record.unexplained_failures(chosen[0].name):
+            parser.error(f"{chosen[0].name} has no unexplained failure")
+        record.explain(chosen[0].name, " ".join(options.cause.split()))
+    elif chosen or lacking:
+        while record.warnings:
+            say(record.warnings.pop(0))
+        exit_code = run_in_clone(chosen or lacking, record)
+    record.save()
+    if output("git", "status", "--porcelain", str(RECORD)):
+        say(f"\nCommit {RECORD.relative_to(ROOT)}, which has new results.")
+    say(f"\n{record.report()}")
+    return exit_code or int(not chosen and not record.has_passed)
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from pathlib import PurePosixPath
 
 PYTHON = ".venv/bin/python"
 PYTEST = (PYTHON, "-m", "pytest", "-v", "--durations=20")
@@ -21,10 +22,21 @@ class Part:
     command: tuple[str, ...]
     after: tuple[str, ...] = ()
     """The parts that must have ended before this one begins, whether or not they passed."""
-    is_essential: bool = False
-    """No further part can run if this one fails."""
+    needs: tuple[str, ...] = ()
+    """The builds that must have passed before this part begins."""
     summary: str = ""
     """What the part runs, as `--help` lists it."""
+    mark: str = ""
+    """The mark of the part's tests. Those of `make test-all` have none."""
+    paths: tuple[str, ...] = ()
+    ignored: tuple[str, ...] = ()
+    """The paths below `paths` that belong to other parts."""
+    reads: tuple[str, ...] = ()
+    """Patterns for the pages whose blocks the tests run, and helpers that no other part uses."""
+
+    def collects(self, path: str) -> bool:
+        is_below = PurePosixPath(path).is_relative_to
+        return any(map(is_below, self.paths)) and not any(map(is_below, self.ignored))
 
 
 def by_path(mark: str, table: dict[str, tuple[str, str]]) -> Iterator[Part]:
@@ -33,11 +45,16 @@ def by_path(mark: str, table: dict[str, tuple[str, str]]) -> Iterator[Part]:
     A test belongs to the part with its longest matching path.
     """
     all_paths = [path for paths, _ in table.values() for path in paths.split()]
-    for name, (paths, summary) in table.items():
-        folders = tuple(f"{path}/" for path in paths.split())
-        ignored = [f"--ignore={path}" for path in all_paths if path.startswith(folders)]
-        command = (*PYTEST, "-m", SELECTIONS[mark], *paths.split(), *ignored)
-        yield Part(name, command, summary=summary)
+    for name, (listed, summary) in table.items():
+        paths = tuple(listed.split())
+        folders = tuple(f"{path}/" for path in paths)
+        ignored = tuple(path for path in all_paths if path.startswith(folders))
+        command = (*PYTEST, "-m", SELECTIONS[mark], *paths, *(f"--ignore={x}" for x in ignored))
+        yield Part(name, command, summary=summary, mark=mark, paths=paths, ignored=ignored)
+
+
+def _pages(folder: str, names: str) -> tuple[str, ...]:
+    return tuple(f"docs/{folder}/{name}.md" for name in names.split())
 
 
 # The longest parts come first, so that no long part runs alone at the end.
@@ -48,7 +65,7 @@ _GATE_TESTS = {
     ),
     "incidents": (
         "tests/deploy/test_incidents.py",
-        "every incident with its alert and its repair, with a quarter of the alerts' delays",
+        "six incidents with their alerts and repairs, and maintenance without a page",
     ),
     "sites": (
         "tests/deploy/test_site.py",
@@ -86,31 +103,107 @@ _GATE_TESTS = {
 _SHARING = {"compose-upgrade": ("compose",), "python-hosts": ("debian",)}
 """Only two Compose stacks can run at once, and builds of a wheel share Cargo's output."""
 
-BUILDS = ("setup", "images", "sdk-builds")
-GATE = (
+_CLIENT_DRIVERS = ("clients/kotlin/src/test/*", "clients/typescript/test/*")
+TESTS_IN_OTHER_LANGUAGES = (
+    *_CLIENT_DRIVERS,
+    "clients/core/src/tests/*",
+    "clients/ffi/tests/*",
+    "deploy/prometheus/tests/*",
+    "quorumvault_engines/tests/*",
+)
+_EXAMPLE_CLIENT = "docs/examples/conformance_client.py"
+_APPS_PAGES = _pages(
+    "apps", "chaos-tests events file-backups identity-providers integrate python tokens"
+)
+_READS = {
+    "engines": (
+        "README.md",
+        *_pages("operate", "containers create site"),
+        "tests/support/deploy/engine.*",
+    ),
+    "incidents": ("tests/support/deploy/on_call.py",),
+    "sites": (
+        *_pages("operate", "backups certificates create disaster-recovery replace site upgrade"),
+        "docs/reference/local.md",
+        "tests/support/deploy/sites.py",
+    ),
+    "clients": (
+        *_pages("apps", "kotlin typescript"),
+        _EXAMPLE_CLIENT,
+        *_CLIENT_DRIVERS,
+        "clients/tests/java/*",
+    ),
+    "debian": _pages("operate", "certificates create install replace upgrade"),
+    "nodes": (
+        "README.md",
+        *_APPS_PAGES,
+        "docs/runbooks/*.md",
+        "docs/start/quickstart.md",
+        "docs/operate/accounts.md",
+    ),
+    "kubernetes": (
+        *_pages("operate", "kubernetes upgrade"),
+        "tests/support/deploy/kubernetes*",
+    ),
+    "python-hosts": (_EXAMPLE_CLIENT,),
+    "other": (
+        *_pages("apps", "identity-providers tokens"),
+        "docs/operate/plan.md",
+        _EXAMPLE_CLIENT,
+    ),
+}
+
+BUILDS = (
     Part(
         "setup",
         ("make", "setup-release"),
-        is_essential=True,
         summary="installs the environment and the programs that the tests need",
     ),
-    Part("test-all", ("make", "test-all", "ARGS=-v"), after=("setup",), summary="the checks of CI"),
     Part(
         "images",
         (PYTHON, "-m", "tests.support.deploy.builds"),
-        after=("setup", "test-all"),
+        needs=("setup",),
         summary="builds this commit's images, and the last release's images and Debian package",
     ),
     Part(
         "sdk-builds",
         ("make", "setup-clients"),
-        after=("setup", "test-all"),
+        needs=("setup",),
         summary="builds the TypeScript and Kotlin packages as apps ship them",
     ),
+)
+"""These prepare a clone for the tests, so they run each time and are not recorded."""
+TEST_ALL = Part(
+    "test-all",
+    ("make", "test-all", "ARGS=-v"),
+    # It comes last, because it replaces the packages for apps with builds that are not optimised.
+    after=("images", "sdk-builds", *_GATE_TESTS),
+    needs=("setup",),
+    summary="the checks of CI",
+    paths=("tests", "clients/tests"),
+    reads=(
+        *TESTS_IN_OTHER_LANGUAGES,
+        "tests/deploy/alert_cases.yml",
+        "docs/examples/*",
+        "docs/vectors.json",
+        "docs/runbooks/FilesGone.md",
+        *_APPS_PAGES,
+        *_pages("apps", "kotlin typescript"),
+        *_pages("operate", "accounts install kubernetes"),
+        *_pages("protocol", "backup-format client"),
+    ),
+)
+GATE = (
     *(
-        replace(part, after=(*BUILDS, *_SHARING.get(part.name, ())))
+        replace(
+            part,
+            needs=("setup", "sdk-builds"),  # A test builds a missing image itself.
+            after=("images", *_SHARING.get(part.name, ())),
+            reads=_READS.get(part.name, ()),
+        )
         for part in by_path("gate", _GATE_TESTS)
     ),
+    TEST_ALL,
 )
 
 _PLATFORM_TESTS = {

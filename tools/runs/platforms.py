@@ -2,11 +2,11 @@
 
 import sys
 
-from tools.runs.gate import named_parts, run_here
+from tools import ROOT
+from tools.runs.command_line import PartsParser, run_here
 from tools.runs.parts import PLATFORMS
 
 if __name__ == "__main__":
+    _, chosen = PartsParser("make platforms", PLATFORMS).parse()
     # The parts run one at a time, because most of them compile in the same folder.
-    sys.exit(
-        run_here(named_parts(PLATFORMS, "make platforms") or PLATFORMS, "dist/platform-logs", 1)
-    )
+    sys.exit(run_here(chosen or PLATFORMS, ROOT / "dist/platform-logs", 1))

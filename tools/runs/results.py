@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 PASSED, FAILED, INCOMPLETE, NOT_RUN = "passed", "FAILED", "INCOMPLETE", "NOT RUN"
+FLAKY = "FLAKY"
+"""A part has both failed and passed on the same files, and nobody has written down why."""
 _SUMMARY = re.compile(r"(?m)^=+ (.*) in [\d.]+s\b.* =+$")
 _FAILURE = re.compile(r"(?m)\b(FAILED|ERROR) +\[ *\d+%\]$|^\[gw\d+\] \[ *\d+%\] (FAILED|ERROR) ")
 
@@ -19,13 +21,17 @@ class Result:
     """pytest's summary, such as "1 failed, 20 passed"."""
 
 
-def judge(exit_code: int, log: str, seconds: float) -> Result:
+def outcome_of(exit_code: int, tests: str) -> str:
     """A part that skipped a test has not passed, because that test could not run here."""
+    if exit_code:
+        return FAILED
+    return INCOMPLETE if "skipped" in tests else PASSED
+
+
+def judge(exit_code: int, log: str, seconds: float) -> Result:
     summary = "".join(_SUMMARY.findall(log)[-1:])
     tests = ", ".join(each for each in summary.split(", ") if "deselected" not in each)
-    if exit_code:
-        return Result(FAILED, seconds, tests)
-    return Result(INCOMPLETE if "skipped" in tests else PASSED, seconds, tests)
+    return Result(outcome_of(exit_code, tests), seconds, tests)
 
 
 def has_failure(log: str) -> bool:

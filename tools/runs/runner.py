@@ -25,12 +25,14 @@ from tools.runs.results import (
 )
 
 PROGRESS_S = 60
+WATCH_S = 2
+"""How often the logs are searched for a failed test, so that a killed run does not forget it."""
 TEARDOWN_S = 180
 """How long interrupted tests may take to remove what they have created."""
 SUPERVISED = ("setpriv", "--pdeathsig=INT")
 """A part is interrupted even if the runner is killed."""
-HUNG_S = 3 * 3600
-"""A part that has written nothing for this long is killed. The longest test may take two hours."""
+HUNG_S = 8 * 3600
+"""A part that has written nothing for this long is killed. No test has a longer time limit."""
 INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 LOCAL_SETTINGS = re.compile(
     "ARGS|MINUTES|MAKEFLAGS|MFLAGS|MAKELEVEL|CARGO_TARGET_DIR|WASM_PROFILE"
@@ -46,10 +48,18 @@ def say(text: str) -> None:
 
 
 class Runner:
-    """Runs parts in the checkout `folder`. A part that already has a result does not run again."""
+    """Runs parts in the checkout `folder`.
 
-    def __init__(self, folder: Path, logs: Path, results: dict[str, Result] | None = None) -> None:
-        self.results = {} if results is None else results
+    It calls `on_result` when a part ends, and also at the part's first failed test.
+    """
+
+    def __init__(
+        self, folder: Path, logs: Path, on_result: Callable[[Part, Result], None] = lambda *_: None
+    ) -> None:
+        self.results: dict[str, Result] = {}
+        self.stopped: list[Part] = []
+        """The parts that were still running at the time limit or at an interruption."""
+        self._on_result = on_result
         self.was_interrupted = False
         self._folder, self._logs, self._began = folder, logs, time.monotonic()
         self._running: dict[int, tuple[Part, float]] = {}
@@ -62,39 +72,30 @@ class Runner:
     def seconds(self) -> float:
         return time.monotonic() - self._began
 
-    def run(
-        self,
-        parts: Sequence[Part],
-        at_once: int = 1,
-        limit_s: float = math.inf,
-        on_result: Callable[[], None] = lambda: None,
-    ) -> None:
+    def run(self, parts: Sequence[Part], at_once: int = 1, limit_s: float = math.inf) -> None:
         """Return when no further part can run, the time is over, or a signal has arrived."""
         self._logs.mkdir(parents=True, exist_ok=True)
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._signals)
         with leftovers.removed():
             try:
-                self._run(parts, at_once, limit_s, on_result)
+                self._run(parts, at_once, limit_s)
             finally:
                 self._stop()
-                on_result()
         while signal.sigtimedwait(self._signals, 0):
             pass  # A repeated Ctrl-C must not suppress the table.
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
-    def _run(
-        self, parts: Sequence[Part], at_once: int, limit_s: float, on_result: Callable[[], None]
-    ) -> None:
-        report_at = PROGRESS_S
+    def _run(self, parts: Sequence[Part], at_once: int, limit_s: float) -> None:
+        report_at: float = PROGRESS_S
         while self.seconds < limit_s and not self.was_interrupted:
             for part in self._ready(parts)[: at_once - len(self._running)]:
                 self._start(part)
             if not self._running:
                 return
-            self._wait(until_s=min(report_at, limit_s))
+            self._wait(until_s=min(self.seconds + WATCH_S, limit_s))
             for part, exit_code, seconds in self._ended():
                 self._record(part, judge(exit_code, self._read_log(part), seconds))
-                on_result()
+            self._report_failed_tests()
             if self.seconds >= report_at and self._running:
                 report_at = self.seconds + PROGRESS_S
                 self._kill_hung_parts()
@@ -107,20 +108,18 @@ class Runner:
                 self._say(f"{part.name} hangs, and is killed")
                 os.killpg(pid, signal.SIGKILL)
 
-    def keep_logged_failures(self, parts: Sequence[Part]) -> None:
-        """Record the failures of a run that was killed before it could record them."""
-        for part in parts:
-            was_running = part.name not in self.results and self._log(part).exists()
-            if was_running and has_failure(self._read_log(part)):
-                self._record(part, Result(FAILED))
+    def _report_failed_tests(self) -> None:
+        for part, began in self._running.values():
+            if part.name not in self.results and has_failure(self._read_log(part)):
+                self._record(part, Result(FAILED, self.seconds - began))
 
     def _ready(self, parts: Sequence[Part]) -> list[Part]:
-        failed = not_passed(self.results, self.results)
-        if any(part.is_essential and part.name in failed for part in parts):
-            return []
-        unfinished = {part.name for part in parts} - self.results.keys()
-        waiting = unfinished - {part.name for part, _ in self._running.values()}
-        return [each for each in parts if each.name in waiting and not unfinished & {*each.after}]
+        failed = set(not_passed(self.results, self.results))
+        running = {part.name for part, _ in self._running.values()}
+        begun = running | self.results.keys()
+        waiting = [each for each in parts if each.name not in begun and not failed & {*each.needs}]
+        unfinished = running | {part.name for part in waiting}
+        return [each for each in waiting if not unfinished & {*each.needs, *each.after}]
 
     def _start(self, part: Part) -> None:
         self._say(f"{part.name} begins")
@@ -159,6 +158,7 @@ class Runner:
 
     def _record(self, part: Part, result: Result) -> None:
         self.results[part.name] = result
+        self._on_result(part, result)
         self._say(f"{part.name} {result.outcome}")
         if result.outcome != PASSED:
             say(self.advice(part))
@@ -169,12 +169,9 @@ class Runner:
         return f"  The log of {part.name} is {self._log(part)}. To repeat it:\n    {command}"
 
     def _stop(self) -> None:
-        """Interrupt the running parts. A failure that one of them already has is kept."""
-        for pid, (part, began) in self._running.items():
-            if has_failure(self._read_log(part)):
-                self._record(part, Result(FAILED, self.seconds - began))
-            else:  # The interruption itself may fail a test, and that must not count later.
-                self._log(part).replace(self._log(part).with_suffix(".interrupted"))
+        """Interrupt the running parts. A test that fails because of that does not count."""
+        for pid, (part, _) in self._running.items():
+            self.stopped.append(part)
             self._say(f"{part.name} is stopped, and may take {TEARDOWN_S} s to clean up")
             os.killpg(pid, signal.SIGINT)
         deadline_s = self.seconds + TEARDOWN_S
