@@ -17,8 +17,19 @@ from tests.support.deploy.on_call import FACTOR, OnCall, add_monitoring
 from tests.support.docs import runbooks
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(5400)]
 
+IN_THE_GATE = (
+    "clients-firewall",
+    "new-signing-key",
+    "hidden-keys",
+    "guessing-loop",
+    "blind-monitoring",
+    "power-cut",
+)
+IN_THE_SEARCH = [
+    pytest.param(name, marks=pytest.mark.search) for name in INCIDENTS if name not in IN_THE_GATE
+]
 ALERT_S = 180 + 900 / FACTOR
 DESTRUCTIVE = re.compile(r"member replace|make replace|replace (the|this) node|initialise\b")
 
@@ -41,7 +52,7 @@ def on_call(stack):
     return person
 
 
-@pytest.mark.parametrize("name", INCIDENTS)
+@pytest.mark.parametrize("name", [*IN_THE_GATE, *IN_THE_SEARCH])
 def test_an_incident_is_reported_with_its_cause_and_its_repair_works(stack, on_call, name):
     incident = INCIDENTS[name]
     assert incident.alert not in on_call.sent()

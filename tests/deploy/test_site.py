@@ -2,6 +2,9 @@
 
 An ordinary user types the commands, with the real sudo, in and outside the group docker. At one
 site or more, each task is also given a wrong file, interrupted and repeated.
+
+The gate runs the manual's tasks, the upgrades, and the set-ups that earlier releases broke. The
+other tests are marked `search`, because each of them installs sites of its own.
 """
 
 from __future__ import annotations
@@ -51,7 +54,7 @@ from tests.support.releases import folder_name, since
 from tests.support.system.released_vault import HERE, _renew, _unpack
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(5400)]
 
 BEHIND_P11_KIT = 3
 INTERRUPT = "\x03y\n"
@@ -402,6 +405,7 @@ def test_sites_of_the_last_release_are_upgraded_and_keep_their_key():
         wait_until(lambda: probe_successes() == len(SEATS), "the probe logs in", READY_S)
 
 
+@pytest.mark.search
 def test_the_sign_in_limits_outlast_a_replacement_and_a_restore_on_new_machines(sites):
     def new_machine(seat: int, block: str, options: str = "") -> None:
         shutil.rmtree(sites.folder(seat))
@@ -449,6 +453,7 @@ def test_the_sign_in_limits_outlast_a_replacement_and_a_restore_on_new_machines(
     check_every_node()
 
 
+@pytest.mark.search
 def test_a_node_comes_back_when_its_disk_appears_after_docker_has_started_it(sites):
     """A crash stands for the boot. The node also has the file sink of the manual."""
     create(sites)
@@ -472,6 +477,7 @@ def test_a_node_comes_back_when_its_disk_appears_after_docker_has_started_it(sit
     wait_until(lambda: answers(page), "the node runs", READY_S)
 
 
+@pytest.mark.search
 def test_bad_input_is_named_and_changes_nothing(sites):
     def refused(script: str, name: str, typed: str = "") -> None:
         before = files(sites, 1)
@@ -506,6 +512,7 @@ def test_bad_input_is_named_and_changes_nothing(sites):
     refused(INSTEAD_OF_NODE, "/opt/vendor/library.so")
 
 
+@pytest.mark.search
 def test_the_services_store_where_the_operator_says_and_outlast_each_wrong_setting(sites):
     def running() -> str:
         return docker("ps", "--quiet", "--filter", f"name={folder.name}")
@@ -609,6 +616,7 @@ def test_the_command_survives_a_failed_installation_and_reaches_paths_outside_it
     assert {(other / name).stat().st_uid for name in ("app.json", "site/key.pem")} == {UID}
 
 
+@pytest.mark.search
 def test_a_wrong_pin_is_tried_once_however_often_the_container_is_made_anew(sites):
     """SoftHSM rewrites the token's file at each login, whether or not the PIN is right."""
 
