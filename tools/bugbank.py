@@ -270,6 +270,7 @@ def ask_tests(tree: Path, row: BugResult, kind: str, paths: Sequence[str]) -> bo
     """Run tests until the first failure; returns whether one failed or they could not run."""
     command = [sys.executable, "-m", "pytest", "-x", "-q", "--no-header", "-p", "no:cacheprovider"]
     command += ["-m", "not system", "--deselect", "tests/chaos/test_bugbank.py", *paths]
+    command.append(f"--timeout={STAGE_S / 3}")  # pytest then names a test that hangs.
     done = _run(command, tree, PYTHONPATH=str(tree))
     if done.returncode == 0:
         return False

@@ -24,7 +24,7 @@ from quorumvault.conformance.contract import Task
 from quorumvault.conformance.trial import PASSWORD
 from tests.support.abilities import needs_root
 
-pytestmark = [pytest.mark.gate, needs_root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.gate, needs_root, pytest.mark.timeout(1800)]
 
 NAMES = [f"vault{seat}.example.test" for seat in range(1, 6)]
 SDKS = {

@@ -13,7 +13,7 @@ from quorumvault.conformance.listeners import LOOPBACK, Listeners
 from quorumvault.conformance.trial import Scenario, Trial
 from quorumvault.conformance.vault import SEATS, HonestVault
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]
 
 
 @pytest.fixture

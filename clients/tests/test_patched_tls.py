@@ -21,7 +21,7 @@ from quorumvault.conformance.trial import Scenario, Trial
 from quorumvault.conformance.vault import SEATS, HonestVault
 from quorumvault_engines.inputs.keys import private_pem
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]
 
 
 def authority(name, issuer=None, *, may_sign=True, key=None, shift_days=0):

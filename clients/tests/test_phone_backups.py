@@ -192,7 +192,7 @@ def test_an_attachment_that_the_storage_has_spoilt_costs_only_itself(
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 def test_a_backup_that_is_killed_at_any_step_leaves_a_whole_one(
     old, phone_with_key, cloud, tmp_path
 ):

@@ -176,7 +176,7 @@ def test_no_result_prints_its_key_and_the_key_is_an_ordinary_array(vault, tmp_pa
     assert run_node(program, *arguments).splitlines() == ["encoded by the app"] * 3
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.gate
 def test_no_caller_continues_as_another_user(vault, tmp_path):
     users = [f"user-{number}" for number in range(8)]

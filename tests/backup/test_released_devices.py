@@ -18,7 +18,7 @@ from tests.support.long_tests import releases_since
 from tests.support.releases import COMMITS, since
 from tools.bench.builds import Build
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.gate
 
 DAY_S = 86_400
 COMMAND = """

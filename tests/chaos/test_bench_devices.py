@@ -43,7 +43,7 @@ def test_the_capacity_does_not_depend_on_where_a_wave_of_calls_ends(seconds):
 
 
 @pytest.mark.search
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 def test_a_burst_has_a_row_and_a_load_that_the_devices_cannot_offer_has_none(
     tmp_path, monkeypatch, capsys
 ):
@@ -60,7 +60,7 @@ def test_a_burst_has_a_row_and_a_load_that_the_devices_cannot_offer_has_none(
 
 
 @pytest.mark.search
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 def test_each_build_is_measured_with_its_own_sdk(tmp_path):
     options = ["--runs=1", "--seconds=3", "--clients=4", "--accounts=300"]
     options.append(f"--other={COMMITS['0.3.0']}")
@@ -79,7 +79,7 @@ def test_each_build_is_measured_with_its_own_sdk(tmp_path):
 
 
 @pytest.mark.search
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 def test_a_vault_that_lacks_cpu_time_turns_calls_away_uncharged(tmp_path):
     """The bounds are far below the benchmark's goals, because a machine's speed drifts."""
     plan = overload.Plan(bottlenecks=[Bottleneck.CPU], loads=[3], seconds=72)

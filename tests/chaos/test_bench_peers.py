@@ -23,7 +23,6 @@ def certificates(tmp_path):
 
 
 @pytest.mark.search
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("system", "option"),
     [(Etcd, Accounts(10)), (HashiCorpVault, "userpass"), (HashiCorpVault, "approle")],

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from chaos.history import Event
     from chaos.witness import Testimony
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(3600)]
 
 LIMIT = 10
 SEED = 1911

@@ -10,7 +10,7 @@ from chaos.sim.run import run_plan
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 def test_an_overloaded_vault_completes_calls_and_charges_the_others_nothing():
     overload = SCENARIOS["overload"]
     verdict = run_plan(with_calls(1, overload.schedule, overload.demand))

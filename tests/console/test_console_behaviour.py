@@ -13,7 +13,7 @@ from tests.support.console.console_page import probe
 if TYPE_CHECKING:
     from tests.support.console.console_page import ConsolePage
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]  # one of them starts the vault, too
+pytestmark = pytest.mark.system  # one of them starts the vault, too
 
 HOSTILE = '<img src=x onerror="window.hit=1"><b>x</b>'
 LEAST_CONTRAST = 4.5

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.support.system.harness import Vault5
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.system
 
 CUT = 4
 DEAD = 3

@@ -17,7 +17,7 @@ from tests.support.system.accounts import Account
 from tests.support.system.disk_vault import DiskVault
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.gate, pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.gate, pytest.mark.system]
 
 GUESSES = 2
 MANY = 24

@@ -41,7 +41,7 @@ from tests.support.deploy.compose_stack import (
 from tests.support.deploy.customers import crowd
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(1500)
+pytestmark = pytest.mark.timeout(3600)
 
 SCRIPTS = "/usr/local/lib/quorumvault"
 

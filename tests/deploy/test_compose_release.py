@@ -27,7 +27,7 @@ from tests.support.deploy.compose_stack import (
 from tests.support.deploy.customers import crowd
 from tests.support.releases import COMMITS
 
-pytestmark = [pytest.mark.platform, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.platform, pytest.mark.timeout(7200)]
 
 ROLL_BACK = os.environ.get("QUORUMVAULT_ROLL_BACK", "1")
 

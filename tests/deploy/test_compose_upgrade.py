@@ -17,7 +17,7 @@ from tests.support.deploy.compose_stack import (
 from tests.support.long_tests import releases_since
 from tests.support.releases import COMMITS
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(7200)]
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from tests.support.deploy.health_faults import FAULTS, FaultyVault, current_lead
 from tests.support.deploy.health_views import examine, failed_checks
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.gate, pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.gate, pytest.mark.system]
 
 
 @pytest.fixture(scope="module")

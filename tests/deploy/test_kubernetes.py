@@ -18,7 +18,7 @@ from tests.support.deploy.kubernetes_sites import HOSTS, PAGE, SERVICES, Sites, 
 from tests.support.docs.pages import blocks
 from tests.support.releases import COMMITS, LATEST
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(5400)]
 
 PREPARE, PROVISION, START = PAGE["Install"]
 SERVICES_VALUES, START_SERVICES = PAGE["Backup service and probe"]

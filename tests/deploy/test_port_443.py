@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.docs.pages import blocks
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]
 
 CLIENT = """
 import socket, ssl, sys

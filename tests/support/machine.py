@@ -12,8 +12,8 @@ from collections.abc import Iterator, Sequence
 
 from tests.support.waiting import wait_until
 
-PATIENCE_S = 2400
-"""How long to wait for a claim. Long tests that share a vault may hold theirs even longer."""
+PATIENCE_S = 3 * 3600
+"""How long to wait for a claim. Long tests that share a vault can hold theirs for an hour."""
 
 
 @contextlib.contextmanager

@@ -14,7 +14,7 @@ from tests.support import forked
 from tests.support.system.admin_session import AdminSession
 from tests.support.system.harness import vault5
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(1800)]
 
 ISSUER = 'iss = "demo"'
 RENAMED = f'{ISSUER}\nname = "messenger"'

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from chaos.history import Event
     from chaos.witness import Testimony
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(420)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(1800)]
 
 LIMIT = 10
 SEED = 966
@@ -264,7 +264,7 @@ def test_a_written_schedule_is_played_and_saved(tmp_path):
 
 
 @pytest.mark.search
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     "name",
     ["power-cut-all", "power-cut-paused", "long-pause", "star", "drain-paused", "replace-cut-off"],

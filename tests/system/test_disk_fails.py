@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Iterator
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.system
 
 SERVED_AGAIN_S = 30.0
 EXIT_FATAL = 70

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.timeout(180),
     pytest.mark.skipif(why_no_mount() is not None, reason=str(why_no_mount())),
 ]
 

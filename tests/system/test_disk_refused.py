@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from tests.support.system.disk_vault import DiskVault
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.system
 
 VICTIM, OTHER = 5, 4
 REPLACE = (

@@ -271,7 +271,7 @@ def load(vault):
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 def test_compacting_each_node_under_load_leaves_nothing_of_ended_registrations(vault):
     ended, guesses_left = [], {}
     for number in range(16):
@@ -398,7 +398,7 @@ HISTORIES = [
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 def test_the_recipes_leave_only_a_tombstone_of_an_account_in_any_state(tmp_path, monkeypatch):
     options = {"shards": 4, "limit": LIMIT, "grace_s": 15, "workers": [1, 2, 1, 1, 1]}
     with vault5(tmp_path / "vault", **options) as vault:

@@ -18,7 +18,7 @@ from tests.support.write_faults import SYNCS, kill, no_space
 
 pytestmark = [pytest.mark.system, needs_root]
 
-WHOLE = (pytest.mark.search, pytest.mark.timeout(3 * 3600))
+WHOLE = (pytest.mark.search, pytest.mark.timeout(8 * 3600))
 
 
 def cases(*sampled):

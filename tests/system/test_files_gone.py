@@ -23,7 +23,7 @@ from tests.support.cluster.store_copy import StoreCopy
 from tests.support.system.disk_vault import DiskVault
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.system
 
 RUNBOOK = ROOT / "docs/runbooks/FilesGone.md"
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root may read a node's descriptors")

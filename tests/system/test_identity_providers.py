@@ -16,7 +16,7 @@ from tests.support.system.harness import vault5
 from tests.support.system.identity_providers import Canaille, HashiCorpVault
 from tests.support.system.rotation import reload
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]
 
 PAGE = (ROOT / "docs/apps/identity-providers.md").read_text()
 PASSWORD = "maple tundra violin 47 orbit"

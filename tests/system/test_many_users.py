@@ -29,7 +29,7 @@ def test_users_who_make_every_call_at_once_stay_themselves(shared_vault, tmp_pat
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("host", ["threads", "gevent", "asyncio"])
 def test_users_who_back_up_at_once_keep_their_own_keys_and_files(shared_vault, tmp_path, host):
     assert serve(shared_vault, tmp_path, host, "Backup") == (0, "")

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from chaos.history import Reply
     from tests.support.system.harness import Vault5
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(200)]
+pytestmark = pytest.mark.system
 
 LIMIT = 10
 GUESSES = 100

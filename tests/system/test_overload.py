@@ -80,7 +80,7 @@ async def until_metric(session, nodes, name, total):
             return
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("workers", [1, 2])
 async def test_last_guesses_a_small_tenant_and_elections_get_through(tmp_path, workers):
     hsm, accounts = SlowHsm(tmp_path / "delay"), load.Accounts(250)

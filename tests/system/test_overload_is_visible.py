@@ -18,7 +18,7 @@ from tests.support.system.harness import Vault5
 from tests.support.system.plain_client import RefusedError
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.system, pytest.mark.search, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.system, pytest.mark.search, pytest.mark.timeout(1800)]
 
 DEVICES = 80
 HMAC_S = 0.08

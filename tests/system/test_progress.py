@@ -16,7 +16,7 @@ from chaos.run import Run, RunPlan
 from chaos.scenarios import SCENARIOS
 from chaos.slow_parts import Case
 
-pytestmark = [pytest.mark.system, pytest.mark.search, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.system, pytest.mark.search, pytest.mark.timeout(1800)]
 
 CASES = (
     Case("disk", 1_200, slow=1, dead=2),

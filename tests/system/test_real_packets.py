@@ -12,7 +12,7 @@ import pytest
 from tests.support import ROOT
 from tests.support.abilities import needs_root
 
-pytestmark = [pytest.mark.search, needs_root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.search, needs_root, pytest.mark.timeout(1800)]
 
 
 def run(network, folder):

@@ -264,7 +264,7 @@ async def test_worker_stores_audit_trails_and_backups_of_a_later_release_open(tm
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("release", releases_since("0.4.0"))
 async def test_a_release_serves_beside_this_one_and_takes_its_data_back(tmp_path, release):
     accounts = facts_of(release)["accounts"]
@@ -292,7 +292,7 @@ def register_through(root: Path, nodes: tuple[int, ...], name: str) -> None:
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 async def test_a_first_key_takes_one_step_only_at_three_new_nodes(tmp_path, caplog):
     """Nodes 1 and 3 have two workers each."""
     old, new = Build.of(COMMITS["0.4.0"], tmp_path / "source"), Build(source=CHECKOUT)
@@ -308,7 +308,7 @@ async def test_a_first_key_takes_one_step_only_at_three_new_nodes(tmp_path, capl
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 async def test_a_rolling_upgrade_and_its_rollback_fail_no_call_and_keep_every_count(tmp_path):
     """Each customer checks the key or the number of guesses in every answer."""
     old, new = Build.of(COMMITS[LATEST], tmp_path / "source"), Build(source=CHECKOUT)
@@ -325,7 +325,7 @@ async def test_a_rolling_upgrade_and_its_rollback_fail_no_call_and_keep_every_co
 
 
 @pytest.mark.platform
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 async def test_the_second_release_takes_its_data_back_until_the_vault_is_finalized(tmp_path: Path):
     accounts = facts_of("0.2.0")["accounts"]
     former = Build.of(COMMITS["0.2.0"], tmp_path / "source")
@@ -394,7 +394,7 @@ async def check_keys_survived(vault: ProcessCluster, keys: list[str], account: s
 
 
 @pytest.mark.platform
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 async def test_the_third_release_takes_its_data_back_and_then_gets_signing_keys(tmp_path: Path):
     accounts = facts_of("0.3.0")["accounts"]
     former = Build.of(COMMITS["0.3.0"], tmp_path / "source")

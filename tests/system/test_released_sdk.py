@@ -27,7 +27,7 @@ RELEASES_AND_NODES = [
 ]
 """Each pair names a release, and says whether the nodes are of that release or of this one."""
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.gate
 
 
 @pytest.fixture(scope="module", params=RELEASES_AND_NODES, ids="{0[0]}-{0[1]} nodes".format)

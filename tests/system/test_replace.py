@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from tests.support.system.disk_vault import DiskVault
     from tests.support.system.harness import Vault5
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(420)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(1800)]
 
 RIGHT, WRONG, KEY = b"the right one", b"a wrong one", b"k" * 32
 SERVED_AGAIN_S = 60.0

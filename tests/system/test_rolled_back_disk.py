@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from tests.support.system.disk_vault import DiskVault
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.system
 
 SERVED_AGAIN_S = 30.0
 

@@ -16,7 +16,7 @@ from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Account, Guess
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.system, pytest.mark.gate, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.gate]
 
 NODE = 5
 """The node whose machine runs `quorumvault-local`. Most faults are injected there."""

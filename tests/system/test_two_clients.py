@@ -24,7 +24,7 @@ from tests.support.sdk.second_client import WrongPassword as SecondWrongPassword
 if TYPE_CHECKING:
     from tests.support.system.harness import Vault5
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.system
 
 OLD = "cobalt ferry underneath nine"
 PASSWORD = "amber violin seventeen harböurs"

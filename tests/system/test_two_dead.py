@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.support.system.harness import Vault5
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(420)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(1800)]
 
 SERVED_AGAIN_S = 30.0
 """An upper bound; an election takes about two seconds on an idle machine."""

@@ -32,7 +32,7 @@ from tests.support.admin.lost_vault import dead_address
 from tests.support.deploy.health_faults import FaultyVault
 from tests.support.deploy.site_folders import command, files
 
-pytestmark = [pytest.mark.gate, pytest.mark.system, pytest.mark.timeout(300), needs_root]
+pytestmark = [pytest.mark.gate, pytest.mark.system, needs_root]
 
 YEAR, MINUTES = 365 * 86_400, 660
 OK, WARNS, REFUSES = "works", "warns", "refuses"

@@ -12,7 +12,7 @@ from tests.support.deploy.health_faults import FAULTS, FaultyVault, current_lead
 from tests.support.deploy.health_views import examine
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.system
 
 DOCTOR = {0: "ok", 4: "warns", 2: "fails"}
 

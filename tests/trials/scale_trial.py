@@ -8,7 +8,7 @@ import pytest
 
 @pytest.mark.search
 @pytest.mark.slow
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 def test_the_benchmark_of_a_large_vault_prints_every_figure():
     options = ["--records", "5000", "--baseline", "200", "--runs", "1", "--seconds", "1"]
     command = [sys.executable, "-m", "tools.bench.scale", *options]

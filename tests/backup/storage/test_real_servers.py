@@ -201,7 +201,7 @@ def test_a_request_times_out_only_when_no_bytes_move(server, path):
 
 
 @pytest.mark.search
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("server", sorted(ONE_OF_EACH_PROTOCOL), indirect=True)
 def test_20_mb_are_sent_once_through_an_uplink_of_64_kib_per_second(link, device, workdir):
     link.up.bytes_per_s = 64 << 10

@@ -18,8 +18,8 @@ from tests.support.machine import claim
 from tests.support.releases import COMMITS, LATEST
 
 RELEASED = ROOT / "target/released"
-BUILD_TIMEOUT_S = 1200
-"""Enough time to build the base system, the wheels or an image on a busy machine."""
+BUILD_TIMEOUT_S = 3600
+"""Three times as long as the build of an image from source takes on two busy cores."""
 ENVIRONMENT = {
     name: value
     for name, value in os.environ.items()
