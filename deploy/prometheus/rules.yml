@@ -98,13 +98,14 @@ groups:
       - record: tenant:quorumvault_tokens_accepted:sum
         expr: sum by (tenant) (quorumvault_tenant_tokens_total{result="accepted"})
       # A Prometheus without data has only the nodes' average since their start. It uses that from its
-      # 5th to its 15th minute. The added hour keeps the average of a new process low.
+      # 5th to its 15th minute, if most of that many calls fail. The added hour keeps a new process low.
       - record: step:quorumvault_calls_passed:since_start5m
         expr: |-
           label_replace(
             sum by (tenant) (
               quorumvault_tenant_tokens_total{result="accepted",tenant!="quorumvault-probe"} offset 5m
-                / on (instance) group_left () (time() - process_start_time_seconds{job="quorumvault"} offset 5m + 3600)) * 300 / 3,
+                / on (instance) group_left max by (instance) (time() - process_start_time_seconds{job="quorumvault"} offset 5m + 3600)) * 300 / 3
+              < sum by (tenant) (increase(quorumvault_tenant_tokens_total{result!="accepted"}[5m])) / 2,
             "step", "token", "", "")
           unless on (tenant) last_over_time(tenant:quorumvault_tokens_accepted:sum[1d] offset 15m)
       # A short rush must not become usual, so this is at most twice the day's average.
@@ -113,11 +114,6 @@ groups:
           step:quorumvault_calls_passed:expected5m < 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d])
           or 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d]) and step:quorumvault_calls_passed:expected5m
           or step:quorumvault_calls_passed:since_start5m > 25 and step:quorumvault_calls_passed:avg1h == 0
-      # This is 1 while at most 2 % of the usual calls pass, and else 0.
-      - record: step:quorumvault_calls_missing:bool
-        expr: |-
-          step:quorumvault_calls_passed:increase5m <= bool max_over_time(step:quorumvault_calls_passed:usual5m[1h]) / 50
-          or step:quorumvault_calls_passed:increase5m == bool 0
       - record: quorumvault:tokens_of_no_tenant:increase1m
         expr: |-
           60 * (sum(rate(quorumvault_requests_total{code="token"}[5m]))
@@ -133,6 +129,12 @@ groups:
         expr: |-
           label_replace(topk by (tenant) (1, result:quorumvault_tokens_refused:increase5m), "step", "token", "", "")
           or label_replace(sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m])), "step", "key", "", "")
+      # This is 1 while no call passes, or very few beside both the usual and the failing ones, and else 0.
+      - record: step:quorumvault_calls_missing:bool
+        expr: |-
+          step:quorumvault_calls_passed:increase5m <= bool max_over_time(step:quorumvault_calls_passed:usual5m[1h]) / 50
+            and step:quorumvault_calls_passed:increase5m <= sum without (result) (step:quorumvault_requests_failed:increase5m) / 100
+          or step:quorumvault_calls_passed:increase5m == bool 0
       # The usual calls if enough requests fail to take their place, and else 0. The usual number fades
       # in an hour of silence, so the failures are compared with that hour's highest.
       - record: step:quorumvault_calls_replaced:usual5m
@@ -320,12 +322,12 @@ groups:
       - alert: UsersFailing
         expr: |-
           label_replace(
-            sum by (tenant) (result:quorumvault_tokens_refused:increase5m{result!="iss"}) > 15
-              and on (tenant) step:quorumvault_calls_passed:increase5m{step="token"} == 0,
+            sum by (tenant) (result:quorumvault_tokens_refused:increase5m{result!="iss"})
+              > on (tenant) 15 + 100 * step:quorumvault_calls_passed:increase5m{step="token"},
             "finding", "only refused tokens", "", "")
           or label_replace(
-            sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m])) > 15
-              and on (tenant) step:quorumvault_calls_passed:increase5m{step="key"} == 0,
+            sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m]))
+              > on (tenant) 15 + 100 * step:quorumvault_calls_passed:increase5m{step="key"},
             "finding", "only accounts without a key", "", "")
           or label_replace(
             tenant:quorumvault_accounts_lost:increase15m

@@ -777,6 +777,18 @@ TokensRefused:
     quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 6m: ['{tenant="app",result="kid"}']
     at 90m: ['{tenant="app",result="kid"}']
+  Prometheus begins without data in a silent night, with one stuck phone and an unknown issuer:
+    process_start_time_seconds{$1}: "-86400x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "30000x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x90"
+    quorumvault_requests_total{$1,code="token"}: "0+300x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
+    at 30m: []
+  a rush ends, and a few calls succeed beside stuck phones:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x60 18003+3x30"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+30x90"
+    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
+    at 80m: []
   Prometheus begins without data in a quiet night, while a stranger sends tokens:
     process_start_time_seconds{$1}: "-86400x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "432000x3 432003+3x19 432060x60"
@@ -863,12 +875,16 @@ AccountsNotFound:
     at 88m: []
 
 UsersFailing:
+  one call in 300 still succeeds:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+1x30"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+300x30"
+    at 30m: ['{tenant="app",finding="only refused tokens"}']
   fires:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+10x30 300x60"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 10+10x60"
     at 35m: ['{tenant="app",finding="only refused tokens"}']
   near miss:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300+1x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300+30x90"
     quorumvault_tenant_tokens_total{$2,tenant="app",result="kid"}: "0+900x90"
     quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 4x60"
     at 30m: []

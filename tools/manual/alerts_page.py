@@ -55,16 +55,20 @@ A weaker sign opens the ticket [UsersFailing](../runbooks/UsersFailing.md).
 
 | alerts | page if | what is usual | without a history |
 |---|---|---|---|
-| TokensRefused, AccountsNotFound | at most 2 % of the usual calls succeed, \
+| TokensRefused, AccountsNotFound | almost no call succeeds, \
 and failing requests have taken the place \
 of 40 usual calls | the calls of the last hour if there were over five a minute, and \
 otherwise the recoveries at the same time a week ago | A busy tenant needs a few minutes of \
-successful calls. If Prometheus starts during the outage, TokensRefused uses the calls that the \
-nodes have counted since their own start. \
+successful calls. If a new Prometheus sees none, TokensRefused uses the nodes' average since their \
+start, provided that two thirds as many calls fail with the tenant's issuer. \
 A quiet tenant needs a week with these rules, and gets only the ticket until then |
 | GuessesRunningOut, LockoutSpike | far more accounts than usual use all guesses | the losses for\
  each login, either on the last day or up to 13 days ago, whichever is lower, and at most 3 % | \
 The usual losses are 2 % of the logins |
+
+Almost no call succeeds if the successes are at most 2 % of the usual calls, and 1 % of the \
+failing requests. While a few calls do succeed, the page gives way to the ticket after about two \
+hours without a week of history, and otherwise within about a day.
 
 Failing requests take the place of the usual calls while they number more than a quarter of those \
 calls, at the last hour's highest rate. One failing call makes two or three requests. A tenant with\
