@@ -136,11 +136,13 @@ def test_a_damaged_record_counts_as_no_pass_and_is_kept(repository, damage):
         ("touch conftest.py;", "pass", "", "NOT RUN"),
         ("MAKEFLAGS=i", "pass", "", "NOT RUN"),
         ("PYTEST_ADDOPTS=-ktest", "pass", "", "NOT RUN"),
+        ("unset MAKELEVEL;", "pass", "", "NOT RUN"),
     ],
 )
 def test_the_gate_accepts_a_whole_run_of_test_all(repository, before, body, options, outcome):
     (repository.root / "tests/test_it.py").write_text(f"import pytest\ndef test(): {body}")
-    repository.shell(f"commit; {before} {PYTEST} {options} -p tools.runs.ci_result tests || true")
+    command = f"{PYTEST} {options} -p tools.runs.ci_result tests"
+    repository.shell(f"commit; export MAKELEVEL=1; {before} {command} || true")
     assert not (repository.root / RECORD).exists()
     assert f"all {outcome}" in repository.report()
 

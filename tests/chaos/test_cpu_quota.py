@@ -44,7 +44,7 @@ def wake_ups(pid, thread):
     return int(re.search(r"(?m)^voluntary_ctxt_switches:\s+(\d+)", status)[1])
 
 
-def test_the_quota_wakes_no_sleeping_thread_and_leaves_no_cgroup_behind(busy, capsys):
+def test_a_cgroup_is_used_where_possible_and_wakes_no_thread_and_is_removed(busy, capsys):
     skip_unless_mounting_is_allowed()  # who may do that may make cgroups
     own = cpu_quota._own_cgroup()
     pid, sleeper = busy

@@ -61,6 +61,8 @@ class Repository:
                 "PATH": os.environ["PATH"],
                 "OUT": self.out,
                 "ARGS": "-k few",
+                "FORCE_COLOR": "1",
+                "PY_COLORS": "1",
                 "DOCKER_HOST": f"unix://{self.out}/absent",
             },
             stdout=subprocess.PIPE,

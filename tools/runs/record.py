@@ -48,7 +48,7 @@ class Run:
     own_files: str
 
     def line(self) -> str:
-        """The checksum reveals damage and edits by hand. It is not a signature."""
+        """The checksum reveals a damaged or edited line. It is not a signature."""
         return json.dumps(asdict(self) | {"checksum": digest(astuple(self))})
 
 

@@ -36,9 +36,9 @@ HUNG_S = 8 * 3600
 INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 LOCAL_SETTINGS = re.compile(
     "ARGS|MINUTES|MAKEFLAGS|MFLAGS|MAKELEVEL|CARGO_TARGET_DIR|WASM_PROFILE"
-    "|PYTHONPATH|PYTEST_.*|QUORUMVAULT_.*"
+    "|PYTHONPATH|PYTEST_.*|QUORUMVAULT_.*|FORCE_COLOR|PY_COLORS"
 )
-"""The variables that could select other tests or other code. No part inherits them."""
+"""No part inherits these. They could select other tests or code, or hide a result in its log."""
 
 
 def say(text: str) -> None:
