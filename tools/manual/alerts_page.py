@@ -69,7 +69,8 @@ The usual losses are 2 % of the logins |
 Almost no call succeeds if the successes are at most 2 % of the usual calls, and 1 % of the \
 failing requests. While a few calls do succeed, the page gives way to the ticket after about two \
 hours without a week of history, and otherwise within about a day. Without that \
-week, a gap of over an hour in Prometheus's data also leaves only the ticket.
+week, an outage also opens only the ticket if it follows an hour with few or no successful calls, \
+or a gap of over an hour in Prometheus's data.
 
 Failing requests take the place of the usual calls while they number more than a quarter of those \
 calls, at the last hour's highest rate. One failing call makes two or three requests. A tenant with\
