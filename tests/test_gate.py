@@ -1,5 +1,6 @@
 """The gate's verdict, its record and its cleanup, with short shell commands as its parts."""
 
+import fcntl
 import signal
 import subprocess
 from pathlib import Path
@@ -86,10 +87,22 @@ def test_a_part_that_could_not_run_is_neither_a_pass_nor_a_failure(repository):
     assert (repository.gate()[0], repository.ran()) == (0, "setup one")
 
 
-@pytest.mark.parametrize("name", ["file", "untracked.py"])
+@pytest.mark.parametrize("name", ["file", "untracked.py", "tests/untracked.json"])
 def test_a_single_part_tests_a_changed_working_tree_and_records_nothing(repository, name):
     repository.shell(f"echo change >{name}")
     code, said = repository.gate("one", one=f"grep change {name}")
+    assert (code, repository.ran()) == (0, "setup one")
+    assert "nothing is recorded" in said
+    assert "one NOT RUN" in repository.report()
+
+
+def test_beside_a_running_gate_only_a_named_part_runs_and_records_nothing(repository):
+    repository.gate("two")
+    with (repository.root / "target/gate/lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert "already running" in repository.gate()[1]
+        assert repository.ran() == ""
+        code, said = repository.gate("one", one="[ -e target/gate/lock ]")
     assert (code, repository.ran()) == (0, "setup one")
     assert "nothing is recorded" in said
     assert "one NOT RUN" in repository.report()

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import fcntl
+import functools
+import os
 import shutil
 import subprocess
 import sys
@@ -20,6 +22,19 @@ AT_ONCE = 3
 """Parts wait much of the time, so it takes three to keep two cores busy."""
 CLONE = ROOT / "target/gate/source"
 IN_CLONE = ("git", "-C", str(CLONE), "--git-dir=.git")
+
+
+@functools.cache
+def lock_clone() -> bool:
+    """Keep other runs out of the clone until this process ends. Return False if one is using it."""
+    require()
+    CLONE.parent.mkdir(parents=True, exist_ok=True)
+    lock = os.open(CLONE.with_name("lock"), os.O_WRONLY | os.O_CREAT, 0o644)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def check_out(record: Record) -> None:
@@ -56,18 +71,13 @@ def run_in_clone(parts: Sequence[Part], record: Record) -> int:
         elif result.outcome != PASSED:  # The next run must not reuse what this build has left.
             output(*IN_CLONE, "config", "--unset", "gate.product")
 
-    require()
-    CLONE.parent.mkdir(parents=True, exist_ok=True)
-    with CLONE.with_name("lock").open("w") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            sys.exit("The gate is already running in this clone. Wait for it, or interrupt it.")
-        check_out(record)
-        say(f"Testing commit {record.commit} in {CLONE}. The logs are in {LOGS / record.began}.")
-        say(f"Each result goes into {RECORD}. You can commit that file at any time.")
-        runner = Runner(CLONE, LOGS / record.began, on_result=save)
-        runner.run(with_builds(parts), AT_ONCE)
+    if not lock_clone():
+        sys.exit("The gate is already running in this clone. Wait for it, or interrupt it.")
+    check_out(record)
+    say(f"Testing commit {record.commit} in {CLONE}. The logs are in {LOGS / record.began}.")
+    say(f"Each result goes into {RECORD}. You can commit that file at any time.")
+    runner = Runner(CLONE, LOGS / record.began, on_result=save)
+    runner.run(with_builds(parts), AT_ONCE)
     lacking = not_passed((part.name for part in parts), runner.results)
     return INTERRUPTED if runner.was_interrupted else int(bool(lacking))
 
@@ -78,9 +88,10 @@ def main() -> int:
     options, chosen = parser.parse()
     runs_named_parts = bool(chosen) and options.cause is None
     commit = unchanged_commit(allows_new_code=not runs_named_parts)
-    if not commit and runs_named_parts:
+    if runs_named_parts and not (commit and lock_clone()):
         require()
-        say("Testing your working tree. It has new or changed files, so nothing is recorded.")
+        reason = "The gate is already running" if commit else "It has new or changed files"
+        say(f"Testing your working tree. {reason}, so nothing is recorded.")
         return run_here(with_builds(chosen), LOGS / "parts", AT_ONCE)
     if not commit:
         sys.exit("The gate tests a commit. Commit or undo your changes first.")
@@ -99,7 +110,7 @@ def main() -> int:
         exit_code = run_in_clone(chosen or lacking, record)
     record.save()
     if output("git", "status", "--porcelain", str(RECORD)):
-        say(f"\nCommit {RECORD.relative_to(ROOT)}, which has new results.")
+        say(f"\n{RECORD.relative_to(ROOT)} has new results. Commit it before 'make release'.")
     say(f"\n{record.report()}")
     return exit_code or int(not chosen and not record.has_passed)
 

@@ -24,11 +24,14 @@ LOGS = ROOT / "dist/gate"
 
 
 def unchanged_commit(*, allows_new_code: bool = False) -> str | None:
-    """Return HEAD, or None if a file except the record has changed, or a Python file is new."""
-    status = ("git", "status", "--porcelain")
-    changes = output(*status, "--untracked-files=no", f":!{RECORD.relative_to(ROOT)}")
+    """Return HEAD, or None if a file except the record has changed, or tests may use a new file.
+
+    At the top level, only a new Python file counts, because people leave their logs there.
+    """
+    status, except_record = ("git", "status", "--porcelain"), f":!{RECORD.relative_to(ROOT)}"
+    changes = output(*status, "--untracked-files=no", except_record)
     if changes == "" and not allows_new_code:
-        changes = output(*status, "--untracked-files=all", "*.py")
+        changes = output(*status, "--untracked-files=all", "*.py", "*/*", except_record)
     return output("git", "rev-parse", "HEAD") if changes == "" else None
 
 

@@ -36,7 +36,8 @@ def judge(exit_code: int, log: str, seconds: float) -> Result:
 
 def has_failure(log: str) -> bool:
     """Whether a test has failed in a part that is still running."""
-    return bool(_FAILURE.search(log))
+    suspects = (line for line in log.splitlines() if "FAILED" in line or "ERROR" in line)
+    return any(map(_FAILURE.search, suspects))  # On a whole long log, the pattern is slow.
 
 
 def progress(log: str) -> str:
