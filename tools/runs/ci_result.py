@@ -23,9 +23,8 @@ OTHER_TESTS_OR_CODE = ("PYTEST_ADDOPTS", "PYTEST_PLUGINS", "PYTHONPATH", "QUORUM
 def pytest_configure(config: pytest.Config) -> None:
     is_altered = any(name.startswith(OTHER_TESTS_OR_CODE) for name in os.environ)
     is_altered |= "i" in os.environ.get("MAKEFLAGS", "").partition(" ")[0]  # --ignore-errors
-    is_altered |= (
-        "MAKELEVEL" not in os.environ
-    )  # Somebody has copied the command that make printed.
+    # Outside make, somebody has copied the printed command, perhaps to repeat only a few tests.
+    is_altered |= "MAKELEVEL" not in os.environ
     if not hasattr(config, "workerinput") and not is_altered and (commit := unchanged_commit()):
         config.pluginmanager.register(Recorder(commit))
 
