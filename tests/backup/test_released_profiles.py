@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 
@@ -37,9 +38,16 @@ def facts(request, workdir, monkeypatch):
     return facts
 
 
+def has_one_copy(chunk: Path) -> bool:
+    chunk_id, _, _copy = chunk.name.partition("-")
+    return len(list(chunk.parent.glob(f"{chunk_id}-*"))) == 1
+
+
 @pytest.mark.parametrize("has_log", [True, False])
 def test_a_backup_does_not_repeat_the_checks_in_its_log(facts, monkeypatch, has_log):
     root, read_back = HERE / "limited", facts["limited"]["read_back"]
+    # Only the page has two copies. The next backup writes a new page, and never reads the old one.
+    read_back = [name for name in read_back if has_one_copy(root / "storage" / name)]
     [log] = root.glob("phone/checked-*")
     if not has_log:
         log.unlink()
