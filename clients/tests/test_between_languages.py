@@ -64,6 +64,8 @@ QUICK_RELEASED_STATES = (
     ("node", "0.6.0-python-proof"),
     ("python", "0.7.0-core-three-attempts"),
     ("node", "0.7.0-python-proof"),
+    ("python", "0.8.0-core-attempt"),
+    ("node", "0.8.0-python-three-attempts"),
 )
 
 SIZES = (0, FIRST_PLAIN_BYTES, 2 * SEGMENT_BYTES + 1)

@@ -8,8 +8,10 @@ import hashlib
 import json
 import shutil
 import signal
+import ssl
 import tempfile
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -21,6 +23,9 @@ from hsm.package import open_package
 from hsm.prf import check_value
 from node.config import account_names
 from node.config.running import read_config
+from node.monitoring.metrics import Metrics
+from node.vault_backup.calls import Newest, Stored
+from node.vault_backup.last_stored import LastStored
 from quorumvault import Locked, NotRegistered, Tampered, Vault, VaultError, WrongPassword
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode
@@ -443,6 +448,48 @@ async def test_a_start_refuses_to_rename_a_tenant_that_a_release_has_remembered(
             running = account_names.without_unconfirmed(read_config(node.config))
             assert "would hide all accounts" in running.refusal
             assert account_names.namings(running.config.tenants) == in_use
+
+
+@pytest.mark.parametrize("release", since("0.8.0"))
+async def test_a_token_serves_again_after_a_release_was_killed_in_its_login(tmp_path, release):
+    """Node 4 was killed while its header was empty, and node 6 before it removed the copy."""
+
+    def nodes_with(name: str) -> list[int]:
+        return [
+            number
+            for number, node in vault.nodes.items()
+            if any(each.stat().st_size for each in node.token_dir.glob(f"*/{name}"))
+        ]
+
+    async with released_vault(tmp_path / "vault", release) as vault:
+        assert nodes_with("token.object") == [1, 2, 3, 6]
+        assert nodes_with("token.object.copy") == [4, 6]
+        await vault.start([2, 4, 6])  # so that no key comes back without both tokens
+        assert nodes_with("token.object.copy") == []
+        repaired = [n for n in (2, 4, 6) if "it was repaired" in vault.nodes[n].log.read_text()]
+        assert repaired == [4]
+        await asyncio.to_thread(check_accounts, vault.root, facts_of(release)["accounts"], stage=2)
+
+
+@pytest.mark.parametrize("release", since("0.8.0"))
+async def test_a_node_knows_the_loss_and_the_newest_backups_that_a_release_noted(tmp_path, release):
+    async with released_vault(tmp_path / "vault", release) as vault:
+        cluster = load(vault.root / "cluster" / "cluster.json")
+    lost_at_s = facts_of(release)["backup_lost_at_s"]
+    certificate = ssl.PEM_cert_to_DER_cert((vault.root / "cluster" / "ca.pem").read_text())
+    for number, node in vault.nodes.items():
+        file = node.data_dir / "last-backup.json"
+        released = file.read_bytes()
+        noted = json.loads(released)
+        assert len(noted["newest"]) == 2
+        for (storage, newest), is_gone in product(noted["newest"].items(), (False, True)):
+            file.write_bytes(released)
+            stored = LastStored(node.data_dir, Metrics(version="1", seats=[1]), cluster)
+            assert stored.backup_at_s == noted["backup"]
+            assert stored.lost_at_s == lost_at_s[str(number)] > 0
+            found = Newest(storage, None if is_gone else newest)
+            await stored.update(Stored(0, ended=False), certificate, 0, found)
+            assert (stored.lost_at_s != noted["lost"]) == is_gone
 
 
 @pytest.mark.parametrize("release", COMMITS)

@@ -2,8 +2,8 @@
 
     RELEASE_CHECKOUT/.venv/bin/python -I tests/support/system/make_released_vault.py FOLDER
 
-It imports that release's modules. Never make the data again to get a test to pass: vaults with
-these bytes exist. All its keys and passwords are for tests only.
+It imports that release's modules, and needs root. Never make the data again to get a test to pass:
+vaults with these bytes exist. All its keys and passwords are for tests only.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from pathlib import Path
 
 from chaos.process import replacement
 from quorumvault import Vault, WrongPassword
-from quorumvault.local.cluster import ProcessCluster
+from quorumvault.local.cluster import ProcessCluster, ProcessNode
+from tests.support import forked, write_faults
 
 ROOT = Path("/tmp/quorumvault-released")
 CONNECTION = ("--connection", ROOT / "connection.json")
@@ -32,6 +33,11 @@ PASSWORD = "quiet Zugspitze borrows seven umbrellas"
 WORKERS = (2, 1, 2, 1, 1)
 PRUNED = (1, 3, 4)
 """The nodes whose audit trails are pruned."""
+KILLED_LOGINS = {
+    4: write_faults.Point("write", "tokens/*/token.object", 1),
+    6: write_faults.Point("unlink", "tokens/*/token.object.copy", 1),
+}
+"""Where a last start is killed. Both tokens keep `token.object.copy`, and only node 4 needs it."""
 WRONG_GUESSES = {"three-wrong": 3, "locked": 10, "proven": 4, "locked-later": 10}
 DEVICES = {
     "phone": {"note.txt": "from the phone\n", "photos/Grüße.jpg": "no picture\n" * 20},
@@ -106,6 +112,26 @@ def back_up_database() -> list[str]:
     return digests
 
 
+def lose_a_backup() -> None:
+    """Delete the only backup of another storage. The nodes notice that at the next backup."""
+    for _ in range(2):
+        command("cluster", "backup", ROOT / "lost-backups", *CONNECTION)
+        shutil.rmtree(ROOT / "lost-backups")
+
+
+def kill_in_login(node: ProcessNode, point: write_faults.Point) -> None:
+    faults = write_faults.WriteFaults(node.folder)
+    faults.begin(point, write_faults.kill)
+    words = faults.arguments(forked.PROGRAM, "node", "run", "--config", node.config)
+    argv = [sys.executable, "-m", write_faults.__name__, *words]
+    subprocess.run(argv, env=node.environment, timeout=120, check=False)
+    assert list(node.token_dir.glob("*/token.object.copy")), faults.points
+
+
+def lost_at_s(node: ProcessNode) -> int:
+    return json.loads((node.data_dir / "last-backup.json").read_text())["lost"]
+
+
 def fill() -> dict:
     """Create the accounts.
 
@@ -115,6 +141,7 @@ def fill() -> dict:
     accounts = {name: {"key": register(name)} | use(name) for name in names}
     halfway = dt.datetime.now(dt.UTC).isoformat()
     back_up_devices()
+    lose_a_backup()
     key = register("locked-later")
     command("cluster", "backup", ROOT / "vault-backups", *CONNECTION)
     accounts["locked-later"] = {"key": key} | use("locked-later")
@@ -141,6 +168,9 @@ async def main(folder: Path) -> None:
         await cluster.terminate(1, 2, 4, 6)
     finally:
         await cluster.stop()
+    for number, point in KILLED_LOGINS.items():
+        kill_in_login(cluster.nodes[number], point)
+    made["backup_lost_at_s"] = {number: lost_at_s(node) for number, node in cluster.nodes.items()}
     (ROOT / "trail.jsonl").write_text(trail)
     (ROOT / "words.json").write_text(json.dumps(cluster.words, indent=2))
     facts = {"root": str(ROOT), "password": PASSWORD, "devices": DEVICES, **made}
