@@ -76,6 +76,27 @@ class Nodes(Protocol):
 
 
 @dataclass
+class _Copies:
+    """A middleware that counts the copies of one request, and lets only a read have a second one.
+
+    aiohttp sends another copy after a redirect, and for most methods if the connection breaks. It
+    reports only what became of the last copy, but the checkers must know of every copy that can
+    change the record.
+    """
+
+    is_read: bool
+    begun: int = 0
+
+    async def __call__(
+        self, request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
+        if self.begun and not self.is_read:
+            raise aiohttp.ServerDisconnectedError
+        self.begun += 1
+        return await send(request)
+
+
+@dataclass
 class Endpoints:
     """A test vault as in its connection file, with HTTP connections."""
 
@@ -135,16 +156,19 @@ class Endpoints:
     async def request(
         self, node: int, account: str, method: str, path: str, body: Mapping[str, Any] | None
     ) -> Reply:
-        """Send one request to one node."""
+        """Send one request to one node. It counts as not sent only if no byte can have left."""
         if account not in self._tokens:
             self._tokens[account] = self.token(account)
         url, headers = self.urls[node] + path, {"Authorization": f"Bearer {self._tokens[account]}"}
+        copies = _Copies(is_read=method == "GET")
         try:
-            async with self.session.request(method, url, json=body, headers=headers) as answer:
+            async with self.session.request(
+                method, url, json=body, headers=headers, middlewares=[copies]
+            ) as answer:
                 found = msgspec.json.decode(await answer.read())
                 return Reply(node, answer.status, found, sent=True)
         except aiohttp.ClientConnectorError:
-            return Reply(node, 0, {}, sent=False)
+            return Reply(node, 0, {}, sent=copies.begun > 1)
         except (aiohttp.ClientError, TimeoutError, OSError):
             return Reply(node, 0, {}, sent=True)
 

@@ -67,7 +67,9 @@ class RunningVault:
             "Authorization": f"Bearer {self._connection.token(account)}",
             "X-Request-Id": self._request_id,
         }
-        request = Request(method, path, None if body is None else msgspec.json.encode(body))
+        data = None if body is None else msgspec.json.encode(body)
+        # The checkers must know of every copy that can change the record.
+        request = Request(method, path, data, once=method != "GET")
         self._asked_at.setdefault(node, time.monotonic())
         answer = await self._transport.send(self._places[node], request, REQUEST_S, headers)
         if isinstance(answer, NoAnswer):

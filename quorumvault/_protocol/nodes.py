@@ -231,8 +231,9 @@ class Nodes:
         if not (reply.timeout and each.last_error):
             each.last_error, each.obstacle = reply.detail, reply.obstacle
             each.is_behind_cache = reply.cached
-        may_have_arrived = reply.sent or reply.timeout or took_s >= QUICK_FAILURE_S
-        each.failed_connections = 0 if may_have_arrived else each.failed_connections + 1
+        has_connected = reply.sent and not reply.cannot_connect
+        may_be_reachable = has_connected or reply.timeout or took_s >= QUICK_FAILURE_S
+        each.failed_connections = 0 if may_be_reachable else each.failed_connections + 1
         self.ask_last(reply.endpoint)
 
     def note_busy(self, answer: Answer, *, is_overloaded: bool) -> None:

@@ -149,9 +149,15 @@ def test_any_response_ends_a_row_of_failures_and_a_success_clears_the_error(node
 
 @pytest.mark.parametrize(
     ("last", "count"),
-    [({"took_s": 2.9}, 2), ({"took_s": 3.0}, 0), ({"sent": True}, 0), ({"timeout": True}, 0)],
+    [
+        ({"took_s": 2.9}, 2),
+        ({"took_s": 3.0}, 0),
+        ({"sent": True}, 0),
+        ({"timeout": True}, 0),
+        ({"sent": True, "cannot_connect": True}, 2),
+    ],
 )
-def test_only_a_quick_failure_before_anything_was_sent_counts_in_a_row(nodes, last, count):
+def test_only_a_quick_failure_to_connect_counts_in_a_row(nodes, last, count):
     fail(nodes, 0)
     fail(nodes, 0, **last)
     assert nodes[0].failed_connections == count
