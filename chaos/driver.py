@@ -1,7 +1,7 @@
 """The interface between a chaos run and the cluster it runs on (processes or containers).
 
-A driver knows nothing of schedules and rules. It names the kinds of faults that it does not
-support; a schedule with one of them is refused before anything starts.
+A driver knows nothing of schedules and rules. It names the needs of faults that it cannot meet; a
+schedule with such a fault is refused before anything starts.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
     from pathlib import Path
 
-    from chaos.faults import Fault, Schedule
+    from chaos.active_faults import ActiveFaults
+    from chaos.faults import Fault, Need, Schedule
+    from cluster.membership.cluster_file import ClusterFile
 
 
 class FaultRefusedError(Exception):
@@ -28,7 +30,7 @@ class DriverError(Exception):
 
 
 class NotDoneError(DriverError):
-    """The vault has refused or not answered an operator, which it may do during other faults."""
+    """Another fault has prevented this one: its node is down, or has not obeyed an operator."""
 
 
 class Death(Struct, frozen=True):
@@ -44,12 +46,19 @@ class Death(Struct, frozen=True):
     """The fault that explains the end; if empty, the end is a violation."""
 
 
-class Driver(Protocol):
-    """One cluster. All methods belong to the event loop that started it."""
+class Refusing(Protocol):
+    """The part of a driver that says which faults it refuses."""
 
     name: str
     impossible: Mapping[str, str]
     """The reason for each unsupported fault, by its name."""
+
+
+class Driver(Refusing, Protocol):
+    """One cluster. All methods belong to the event loop that started it."""
+
+    faults: ActiveFaults
+    """The faults that have taken effect, and those that are still in force."""
 
     @property
     def nodes(self) -> tuple[int, ...]:
@@ -62,8 +71,8 @@ class Driver(Protocol):
         ...
 
     @property
-    def witnesses(self) -> Sequence[Path]:
-        """The witness files of all nodes, including replaced ones."""
+    def witnesses(self) -> Sequence[Path] | None:
+        """The witness files of all nodes, including replaced ones; None if nodes keep none."""
         ...
 
     @property
@@ -112,6 +121,40 @@ class Driver(Protocol):
         ...
 
 
+class CommandedDriver(Driver, Protocol):
+    """A driver that takes the commands of a test, one after the other (`chaos.control`)."""
+
+    @property
+    def cluster_file(self) -> ClusterFile:
+        """The vault's settings."""
+        ...
+
+    @property
+    def wan(self) -> str:
+        """The profile of the simulated WAN, or `none`."""
+        ...
+
+    async def notice_changes(self) -> None:
+        """Take over what somebody else has done to the nodes."""
+        ...
+
+    def require(self, fault: Fault) -> None:
+        """Raise FaultRefusedError unless the vault can take this fault now."""
+        ...
+
+    async def until_listening(self, node: int) -> None:
+        """Wait until a started node answers, which needs no quorum."""
+        ...
+
+
+def unsupported(unmet: Mapping[Need, str]) -> dict[str, str]:
+    """The reason for each kind of fault that has one of these needs. The first need counts."""
+    found: dict[str, str] = {}
+    for need, reason in unmet.items():
+        found = {tag(kind): reason for kind in KINDS if kind.needs & need} | found
+    return found
+
+
 def tag(kind: type[Struct]) -> str:
     """The name of a kind of fault in schedules."""
     return str(kind.__struct_config__.tag)
@@ -134,7 +177,13 @@ def refuse_unless_possible(driver: Driver, schedule: Schedule) -> None:
         raise FaultRefusedError("; ".join(refused))
 
 
-def refusals(driver: Driver, kinds: Iterable[str]) -> list[str]:
+def refuse_unless_supported(driver: Refusing, fault: Fault) -> None:
+    """Check one fault; raises FaultRefusedError."""
+    for refusal in refusals(driver, [tag(type(fault))]):
+        raise FaultRefusedError(refusal)
+
+
+def refusals(driver: Refusing, kinds: Iterable[str]) -> list[str]:
     """A sentence for each unsupported kind."""
     return [
         f"driver {driver.name!r} cannot inject {kind}: {driver.impossible[kind]}"

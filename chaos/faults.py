@@ -1,8 +1,9 @@
 """The faults that the simulator and the drivers for processes and containers can apply.
 
-A fault says what happens to which node; the driver knows how, and refuses what it does not support.
-A schedule is a list of faults with times, and `chaos.notation` reads and writes it. After a final
-`Heal` every rule must hold, including liveness.
+A fault says what happens to which node, what it needs, and how long it lasts. A driver knows how to
+apply it, and refuses a fault whose needs it cannot meet. A schedule is a list of faults with times,
+and `chaos.notation` reads and writes it. After a final `Heal` every rule must hold, including
+liveness.
 """
 
 # ruff: noqa: TC001, TC003 - msgspec reads the annotations at run time
@@ -10,211 +11,458 @@ A schedule is a list of faults with times, and `chaos.notation` reads and writes
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, get_args
+from enum import Enum, Flag, auto
+from typing import ClassVar, Final, get_args
 
 from msgspec import Struct
 
 from cluster.types import NodeId
 
-_FIXED = {"frozen": True, "forbid_unknown_fields": True, "tag_field": "fault"}
+MAX_AWAY: Final = 2
+"""The vault promises service with this many nodes away."""
+EXIT_UNEXPECTED, EXIT_CONFLICT, EXIT_FATAL = 1, 8, 70
+"""The exit codes of a node; see docs/reference/exit-codes.md."""
+HANGING_SYNC_MS: Final = 15_000
+"""A node exits if a batch takes 30 s, and a batch may have two syncs."""
 
 
-class Kill(Struct, tag="kill", **_FIXED):
+class Need(Flag):
+    """What a driver must be able to do for a fault."""
+
+    NOTHING = 0
+    SIGNALS = auto()
+    """Ask a process to stop."""
+    CUTS = auto()
+    """Block or reset the links between nodes."""
+    DELAYS = auto()
+    """Delay the links between nodes."""
+    INTERFACE = auto()
+    """Remove a network interface."""
+    MESSAGES = auto()
+    """Lose or reorder single messages."""
+    SECTORS = auto()
+    """Interrupt a write."""
+    SMALL_DISK = auto()
+    """Give each node a file system of a fixed size."""
+    LOOP_DISK = auto()
+    """Give each node a file system that can lose its unsynced data."""
+    DISK_CONTENTS = auto()
+    """Copy and change a data directory."""
+    NEW_NODE = auto()
+    """Create a further node."""
+    DISK_LIBRARY = auto()
+    CLOCK_LIBRARY = auto()
+    HSM_LIBRARY = auto()
+    LOOKUP_LIBRARY = auto()
+    DISPOSABLE_FILES = auto()
+    """Mount, exchange, damage or delete a disk or token, or rewrite the settings."""
+
+
+class Lasts(Enum):
+    """How long a fault is in force. `Heal` ends every fault."""
+
+    NEVER = auto()
+    """It only ends another fault."""
+    WHILE_PLAYED = auto()
+    """It ends by itself."""
+    UNTIL_START = auto()
+    """The node is down until it starts again."""
+    UNTIL_EXIT = auto()
+    """It ends with the node's process, or when another fault ends it."""
+    UNTIL_ENDED = auto()
+    """It lasts until another fault ends it, even if the node restarts."""
+
+
+class Kind(Struct, frozen=True, forbid_unknown_fields=True, tag_field="fault"):
+    """The properties of a kind of fault. Each kind must set `lasts`."""
+
+    lasts: ClassVar[Lasts]
+    needs: ClassVar[Need] = Need.NOTHING
+    ends: ClassVar[tuple[str, ...]] = ()
+    """The earlier faults that it ends or replaces. If it has a node, only that node's end."""
+    takes_node_away: ClassVar[bool] = False
+    """Whether the quorum cannot count on the node meanwhile."""
+    is_permanent: ClassVar[bool] = False
+    """Whether the vault stays different after healing: it has a new node, or a changed byte."""
+
+    @property
+    def exits(self) -> tuple[int, ...]:
+        """The codes with which an honest node may exit because of this fault."""
+        return ()
+
+    @property
+    def is_neutral(self) -> bool:
+        """Whether its numbers are the normal ones, so that it only ends an earlier fault."""
+        return False
+
+
+class Kill(Kind, tag="kill", frozen=True):
     """End the node with SIGKILL. Only the simulator also loses the data that was not synced."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_START
+    takes_node_away = True
 
-class PowerCut(Struct, tag="power-cut", **_FIXED):
+
+class PowerCut(Kind, tag="power-cut", frozen=True):
     """Kill the node, and discard all that it has not synced, also in its HSM token."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_START
+    needs = Need.LOOP_DISK | Need.DISPOSABLE_FILES
+    takes_node_away = True
 
-class Start(Struct, tag="start", **_FIXED):
+
+class Start(Kind, tag="start", frozen=True):
     """Start a node that is down."""
 
     node: NodeId
 
+    lasts = Lasts.NEVER
 
-class Stop(Struct, tag="stop", **_FIXED):
+
+class Stop(Kind, tag="stop", frozen=True):
     """Send SIGTERM, so that the node hands over its shards and exits with 0."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_START
+    needs = Need.SIGNALS
+    takes_node_away = True
 
-class RestartLoop(Struct, tag="restart-loop", **_FIXED):
+
+class RestartLoop(Kind, tag="restart-loop", frozen=True):
     """Kill and start the node `times` times, `every_ms` apart."""
 
     node: NodeId
     times: int
     every_ms: int
 
+    lasts = Lasts.WHILE_PLAYED
+    takes_node_away = True
 
-class Pause(Struct, tag="pause", **_FIXED):
+
+class Pause(Kind, tag="pause", frozen=True):
     """Freeze the node, as SIGSTOP does. Its connections stay open."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_EXIT
+    takes_node_away = True
 
-class Resume(Struct, tag="resume", **_FIXED):
+
+class Resume(Kind, tag="resume", frozen=True):
     """Let a paused node continue."""
 
     node: NodeId
 
+    lasts = Lasts.NEVER
+    ends = ("pause",)
 
-class Cut(Struct, tag="cut", **_FIXED):
+
+class Cut(Kind, tag="cut", frozen=True):
     """Block the traffic from the first node to the second. The other direction stays open."""
 
     sender: NodeId
     receiver: NodeId
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.CUTS
 
-class Partition(Struct, tag="partition", **_FIXED):
-    """Connect only the nodes of each side. A node may be on several sides."""
+
+class Partition(Kind, tag="partition", frozen=True):
+    """Connect only the nodes of each side, in place of all earlier partitions and cuts.
+
+    A node may be on several sides.
+    """
 
     sides: tuple[tuple[NodeId, ...], ...]
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.CUTS
+    ends = ("partition", "cut")
 
-class Flap(Struct, tag="flap", **_FIXED):
+    @property
+    def is_neutral(self) -> bool:
+        """A single side connects all nodes again."""
+        return len(self.sides) == 1
+
+
+class Flap(Kind, tag="flap", frozen=True):
     """Cut a node off for `every_ms`, and connect it again for as long, `times` times."""
 
     node: NodeId
     times: int
     every_ms: int
 
+    lasts = Lasts.WHILE_PLAYED
+    needs = Need.CUTS
+    takes_node_away = True
 
-class ResetLinks(Struct, tag="reset-links", **_FIXED):
+
+class ResetLinks(Kind, tag="reset-links", frozen=True):
     """Reset the node's connections to the other nodes. It may reconnect at once."""
 
     node: NodeId
 
+    lasts = Lasts.WHILE_PLAYED
+    needs = Need.CUTS
+    takes_node_away = True
 
-class Unplug(Struct, tag="unplug", **_FIXED):
+
+class Unplug(Kind, tag="unplug", frozen=True):
     """Remove the network interface between the node and the others. Clients still reach it."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.INTERFACE
+    takes_node_away = True
 
-class Plug(Struct, tag="plug", **_FIXED):
+
+class Plug(Kind, tag="plug", frozen=True):
     """Restore that interface, with the same address."""
 
     node: NodeId
 
+    lasts = Lasts.NEVER
+    needs = Need.INTERFACE
+    ends = ("unplug",)
 
-class BadWire(Struct, tag="bad-wire", **_FIXED):
+
+class BadWire(Kind, tag="bad-wire", frozen=True):
     """Lose, duplicate and reorder the messages between nodes with these probabilities."""
 
     loss: float
     double: float
     reorder: float
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.MESSAGES
+    ends = ("bad-wire",)
 
-class SlowWire(Struct, tag="slow-wire", **_FIXED):
+
+class SlowWire(Kind, tag="slow-wire", frozen=True):
     """Set the one-way delay of every link to a value between these bounds."""
 
     low_ms: int
     high_ms: int
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.DELAYS
+    ends = ("slow-wire",)
 
-class LinkSlow(Struct, tag="link-slow", **_FIXED):
+
+class LinkSlow(Kind, tag="link-slow", frozen=True):
     """Give each link of the node a one-way delay of at least `ms`. 0 ends the fault."""
 
     node: NodeId
     ms: int
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.DELAYS
+    ends = ("link-slow",)
 
-class LookupSlow(Struct, tag="lookup-slow", **_FIXED):
+    @property
+    def is_neutral(self) -> bool:
+        """A delay of 0 ends the fault."""
+        return self.ms == 0
+
+
+class LookupSlow(Kind, tag="lookup-slow", frozen=True):
     """Delay each of the node's lookups of a host name by `ms`. 0 ends the fault."""
 
     node: NodeId
     ms: int
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.DELAYS | Need.LOOKUP_LIBRARY | Need.DISPOSABLE_FILES
+    ends = ("lookup-slow",)
 
-class DiskSlow(Struct, tag="disk-slow", **_FIXED):
+    @property
+    def is_neutral(self) -> bool:
+        """A delay of 0 ends the fault."""
+        return self.ms == 0
+
+
+class DiskSlow(Kind, tag="disk-slow", frozen=True):
     """Delay each sync of the node's store by `ms`. 0 ends the fault."""
 
     node: NodeId
     ms: int
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.DISK_LIBRARY
+    ends = ("disk-slow",)
 
-class DiskFull(Struct, tag="disk-full", **_FIXED):
+    @property
+    def exits(self) -> tuple[int, ...]:
+        """A node exits if its disk hangs, but it must bear a disk that is only slow."""
+        return (EXIT_FATAL,) if self.ms >= HANGING_SYNC_MS else ()
+
+    @property
+    def is_neutral(self) -> bool:
+        """A delay of 0 ends the fault."""
+        return self.ms == 0
+
+
+class DiskFull(Kind, tag="disk-full", frozen=True):
     """Fill the disk that has the node's data and its HSM token."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.SMALL_DISK | Need.DISPOSABLE_FILES
+    takes_node_away = True
 
-class DiskFreed(Struct, tag="disk-freed", **_FIXED):
+    @property
+    def exits(self) -> tuple[int, ...]:
+        """A commit may fail before the node has noticed that space is short."""
+        return (EXIT_FATAL,)
+
+
+class DiskFreed(Kind, tag="disk-freed", frozen=True):
     """Free that space again, and start the node if it has exited."""
 
     node: NodeId
 
+    lasts = Lasts.NEVER
+    needs = Need.SMALL_DISK | Need.DISPOSABLE_FILES
+    ends = ("disk-full",)
 
-class DiskFails(Struct, tag="disk-fails", **_FIXED):
+
+class DiskFails(Kind, tag="disk-fails", frozen=True):
     """Let the node's next write or sync fail with EIO, which ends the node."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_START
+    needs = Need.DISK_LIBRARY
+    takes_node_away = True
 
-class TornWrite(Struct, tag="torn-write", **_FIXED):
+    @property
+    def exits(self) -> tuple[int, ...]:
+        """A failed commit ends the node."""
+        return (EXIT_FATAL,)
+
+
+class TornWrite(Kind, tag="torn-write", frozen=True):
     """Cut the power while a batch is written. The disk then has all of the batch, or nothing."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_START
+    needs = Need.SECTORS
+    takes_node_away = True
 
-class DiskCopied(Struct, tag="disk-copied", **_FIXED):
+
+class DiskCopied(Kind, tag="disk-copied", frozen=True):
     """Copy the node's data directory, for a later `disk-restored`."""
 
     node: NodeId
 
+    lasts = Lasts.NEVER
+    needs = Need.DISK_CONTENTS | Need.DISPOSABLE_FILES
 
-class DiskRestored(Struct, tag="disk-restored", **_FIXED):
+
+class DiskRestored(Kind, tag="disk-restored", frozen=True):
     """Kill the node, and start it from that copy, which it must refuse."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_START
+    needs = Need.DISK_CONTENTS | Need.DISPOSABLE_FILES
+    takes_node_away = True
+    is_permanent = True
 
-class ByteFlipped(Struct, tag="byte-flipped", **_FIXED):
+    @property
+    def exits(self) -> tuple[int, ...]:
+        """The node notices the old disk at its start, or later from its peers."""
+        return (EXIT_CONFLICT, EXIT_FATAL)
+
+
+class ByteFlipped(Kind, tag="byte-flipped", frozen=True):
     """Kill the node, change one byte of its store, and start it. `where` chooses the byte."""
 
     node: NodeId
     where: float
 
+    lasts = Lasts.UNTIL_START
+    needs = Need.DISK_CONTENTS | Need.DISPOSABLE_FILES
+    takes_node_away = True
+    is_permanent = True
 
-class HsmGone(Struct, tag="hsm-gone", **_FIXED):
+    @property
+    def exits(self) -> tuple[int, ...]:
+        """The node notices the byte at its start, or when it reads it."""
+        return (EXIT_UNEXPECTED, EXIT_CONFLICT, EXIT_FATAL)
+
+
+class HsmGone(Kind, tag="hsm-gone", frozen=True):
     """Take the node's HSM token away."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.DISPOSABLE_FILES
+    takes_node_away = True
 
-class HsmBack(Struct, tag="hsm-back", **_FIXED):
+
+class HsmBack(Kind, tag="hsm-back", frozen=True):
     """Give the token back."""
 
     node: NodeId
 
+    lasts = Lasts.NEVER
+    needs = Need.DISPOSABLE_FILES
+    ends = ("hsm-gone",)
 
-class HsmSlow(Struct, tag="hsm-slow", **_FIXED):
+
+class HsmSlow(Kind, tag="hsm-slow", frozen=True):
     """Let the node's HSM take `ms` for each share, and in the simulator for each stamp too."""
 
     node: NodeId
     ms: int
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.HSM_LIBRARY
+    ends = ("hsm-slow",)
 
-class ClockJump(Struct, tag="clock-jump", **_FIXED):
+    @property
+    def is_neutral(self) -> bool:
+        """A delay of 0 ends the fault."""
+        return self.ms == 0
+
+
+class ClockJump(Kind, tag="clock-jump", frozen=True):
     """Move the node's wall clock by `ms`. The simulator moves its monotonic clock forwards."""
 
     node: NodeId
     ms: int
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.CLOCK_LIBRARY
 
-class ClockDrift(Struct, tag="clock-drift", **_FIXED):
+
+class ClockDrift(Kind, tag="clock-drift", frozen=True):
     """Run the node's clock at this rate. The normal rate is 1."""
 
     node: NodeId
     rate: float
 
+    lasts = Lasts.UNTIL_ENDED
+    needs = Need.CLOCK_LIBRARY
+    ends = ("clock-drift",)
 
-class ClockStrobe(Struct, tag="clock-strobe", **_FIXED):
+    @property
+    def is_neutral(self) -> bool:
+        """The normal rate ends the drift."""
+        return self.rate == 1
+
+
+class ClockStrobe(Kind, tag="clock-strobe", frozen=True):
     """Let the node's clock jump by `ms` and back, `times` times, `every_ms` apart."""
 
     node: NodeId
@@ -222,35 +470,53 @@ class ClockStrobe(Struct, tag="clock-strobe", **_FIXED):
     times: int
     every_ms: int
 
+    lasts = Lasts.WHILE_PLAYED
+    needs = Need.CLOCK_LIBRARY
 
-class Replace(Struct, tag="replace", **_FIXED):
+
+class Replace(Kind, tag="replace", frozen=True):
     """Destroy the node, and give its seat to a new node with the next free id."""
 
     node: NodeId
 
+    lasts = Lasts.WHILE_PLAYED
+    needs = Need.NEW_NODE | Need.DISPOSABLE_FILES
+    takes_node_away = True
+    is_permanent = True
 
-class Drain(Struct, tag="drain", **_FIXED):
+
+class Drain(Kind, tag="drain", frozen=True):
     """Take the node out of service as an operator. It then leads no shard and refuses requests."""
 
     node: NodeId
 
+    lasts = Lasts.UNTIL_EXIT
+    takes_node_away = True
 
-class Undrain(Struct, tag="undrain", **_FIXED):
+
+class Undrain(Kind, tag="undrain", frozen=True):
     """Put the node back into service."""
 
     node: NodeId
 
+    lasts = Lasts.NEVER
+    ends = ("drain",)
 
-class Transfer(Struct, tag="transfer", **_FIXED):
+
+class Transfer(Kind, tag="transfer", frozen=True):
     """Ask the leader of a shard, as an operator, to hand it over to the node. It may refuse."""
 
     node: NodeId
     shard: int
     """The shard, modulo the number of shards."""
 
+    lasts = Lasts.WHILE_PLAYED
 
-class Heal(Struct, tag="heal", **_FIXED):
-    """End every fault, and start all nodes that are down."""
+
+class Heal(Kind, tag="heal", frozen=True):
+    """End every fault, also delays that are in progress, and start all nodes that are down."""
+
+    lasts = Lasts.NEVER
 
 
 Fault = (
@@ -291,8 +557,12 @@ Fault = (
     | Transfer
     | Heal
 )
-KINDS: Final[tuple[type[Struct], ...]] = get_args(Fault)
-NOT_SIMULATED: Final[tuple[type[Struct], ...]] = (Stop, PowerCut, Unplug, Plug, LookupSlow)
+KINDS: Final[tuple[type[Kind], ...]] = get_args(Fault)
+NOT_SIMULATED: Final = tuple(
+    each
+    for each in KINDS
+    if each.needs & (Need.SIGNALS | Need.INTERFACE | Need.LOOKUP_LIBRARY | Need.LOOP_DISK)
+)
 """The simulator has no processes to stop, no network interfaces and no host names. Each of its
 kills is a power cut."""
 
@@ -318,6 +588,12 @@ def placed(sides: Iterable[Iterable[int]], members: Iterable[int]) -> tuple[froz
     everybody = frozenset(members)
     missing = everybody.difference(*named)
     return tuple((side | missing if place == 0 else side) for place, side in enumerate(named))
+
+
+def node_of(fault: Fault) -> int | None:
+    """The node of a fault that has exactly one."""
+    node: int | None = getattr(fault, "node", None)
+    return node
 
 
 def kind(fault: Fault) -> str:

@@ -25,12 +25,19 @@ class Gaps:
         history: events of phones and probes.
         shards: account → shard.
         until_ns: the end of the observation.
+        since_ns: if given, the first gap begins then, and earlier requests do not count.
     """
 
-    def __init__(self, history: Iterable[Event], shards: Mapping[str, int], until_ns: int) -> None:
-        successes: dict[int, list[int]] = {shard: [] for shard in set(shards.values())}
+    def __init__(
+        self, history: Iterable[Event], shards: Mapping[str, int], until_ns: int, since_ns: int = 0
+    ) -> None:
+        successes = {shard: [since_ns] if since_ns else [] for shard in set(shards.values())}
         for event in history:
-            if event.phase == "ok" and event.account in shards and event.t_ns <= until_ns:
+            if (
+                event.phase == "ok"
+                and event.account in shards
+                and since_ns <= event.t_ns <= until_ns
+            ):
                 successes[shards[event.account]].append(event.t_ns)
         self._successes = {shard: [*sorted(each), until_ns] for shard, each in successes.items()}
 

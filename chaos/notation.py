@@ -17,7 +17,7 @@ from chaos.plan import EVERYBODY
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
 KINDS: Final = {tag(kind): kind for kind in f.KINDS}
 LONGEST_S: Final = 86_400
@@ -69,26 +69,41 @@ def parse(
         similar = "".join(f" (did you mean {each}?)" for each in get_close_matches(name, KINDS, 1))
         choices = ", ".join(KINDS)
         raise InputError(f"there is no fault {name[:40]!r}{similar}; choose one of {choices}")
-    given = dict(word.split("=", 1) for word in rest if "=" in word)
-    nodes, wanted, first = [word for word in rest if "=" not in word], ranges(kind), usage(kind)
-    is_complete = given.keys() == wanted.keys() and len(given) + len(nodes) == len(rest)
-    fields = {key: _number(key, given[key], *wanted[key]) for key in wanted if is_complete}
-    shapes: list[dict[str, object]] = []
-    if kind is f.Partition and nodes:
-        shapes = [{"sides": _sides(nodes, members, others)}]
-    elif kind is f.Cut and len(nodes) == 2:
-        if len(pair := _nodes(nodes, members, others)) != 2:
-            raise InputError("a cut needs two different nodes")
-        shapes = [{"sender": pair[0], "receiver": pair[1]}]
-    elif "node" in kind.__struct_fields__:
-        shapes = [{"node": node} for node in _nodes(nodes, members)]
-    elif not nodes and kind not in (f.Partition, f.Cut):
-        shapes = [{}]
-    if not is_complete or not shapes:
-        raise InputError(f"write this fault as: {first}")
+    fields = _fields(kind, [word for word in rest if "=" in word])
+    shapes = _shapes(kind, [word for word in rest if "=" not in word], members, others)
+    if fields is None or not shapes:
+        raise InputError(f"write this fault as: {usage(kind)}")
     if fields.get("low_ms", 0) > fields.get("high_ms", 0):
         raise InputError("low_ms must not be above high_ms")
     return [cast("f.Fault", kind(**shape, **fields)) for shape in shapes]
+
+
+def _fields(kind: type[msgspec.Struct], words: Sequence[str]) -> dict[str, float] | None:
+    """Return the numbers of a fault; None unless the words give each of them once."""
+    given, wanted = dict(word.split("=", 1) for word in words), ranges(kind)
+    if given.keys() != wanted.keys() or len(given) != len(words):
+        return None
+    return {key: _number(key, given[key], *wanted[key]) for key in wanted}
+
+
+def _shapes(
+    kind: type[msgspec.Struct],
+    nodes: Sequence[str],
+    members: Sequence[int],
+    others: Collection[int],
+) -> list[dict[str, object]]:
+    """Return the fields with the nodes of each fault; empty if these nodes do not fit the kind."""
+    if kind is f.Partition:
+        return [{"sides": _sides(nodes, members, others)}] if nodes else []
+    if kind is f.Cut:
+        if len(_names(nodes)) != 2:
+            return []
+        if len(pair := _nodes(nodes, members, others)) != 2:
+            raise InputError("a cut needs two different nodes")
+        return [{"sender": pair[0], "receiver": pair[1]}]
+    if "node" in kind.__struct_fields__:
+        return [{"node": node} for node in _nodes(nodes, members)]
+    return [] if nodes else [{}]
 
 
 def _number(name: str, text: str, low: float, high: float) -> float:
@@ -101,9 +116,14 @@ def _number(name: str, text: str, low: float, high: float) -> float:
     raise InputError(f"{name}={text[:40]}: give {what} from {low} to {high}")
 
 
+def _names(words: Sequence[str]) -> list[str]:
+    """Nodes are separated by spaces, commas or both."""
+    return " ".join(words).replace(",", " ").split()
+
+
 def _nodes(words: Sequence[str], members: Sequence[int], others: Collection[int] = ()) -> list[int]:
     known = {str(node): node for node in (*members, *others)}
-    names = [name for word in words for name in word.split(",")]
+    names = _names(words)
     for name in names:
         if name not in known:
             choices = ", ".join(map(str, sorted(members)))
@@ -115,6 +135,10 @@ def _sides(
     words: Sequence[str], members: Sequence[int], others: Collection[int]
 ) -> tuple[tuple[int, ...], ...]:
     """A single side is cut off from the remaining nodes. Several sides must name every node."""
+    if any("" in word.split(",") for word in words):
+        raise InputError(
+            "write each side without spaces, and no comma between sides, as in: partition 1,2 3,4,5"
+        )
     sides = tuple(tuple(_nodes([word], members, others)) for word in words)
     named = {node for side in sides for node in side}
     if len(named) >= len(members):
@@ -133,16 +157,18 @@ def write_schedule(schedule: f.Schedule) -> str:
     return "".join(f"{each.at_ms / 1000:.3f} {spell(each.fault)}\n" for each in schedule)
 
 
-def read_schedule(text: str, place: str) -> f.Schedule:
+def read_schedule(
+    text: str, place: str, warn: Callable[[str], None] = lambda _: None
+) -> f.Schedule:
     """Read lines such as `2.5 kill 1`; the result ends with `Heal`. Raises InputError."""
     lines: list[tuple[int, str, list[str]]] = []
     for number, line in enumerate(text.splitlines(), start=1):
         if words := line.partition("#")[0].split():
             where = f"{place}, line {number}"
-            lines.append((_time_ms(words[0], where), where, words[1:]))
+            lines.append((_time_ms(words[0], where, warn), where, words[1:]))
     if not lines:
         raise InputError(f"{place} has no faults; write lines such as: 2.5 kill 1")
-    replaced = sum(len(words) - 1 for _, _, words in lines if words[:1] == ["replace"])
+    replaced = sum(len(_names(words[1:])) for _, _, words in lines if words[:1] == ["replace"])
     members, everybody = list(range(1, EVERYBODY + 1)), range(1, EVERYBODY + replaced + 1)
     planned: list[f.Planned] = []
     for at_ms, where, words in sorted(lines, key=lambda line: line[0]):
@@ -162,7 +188,9 @@ def read_schedule(text: str, place: str) -> f.Schedule:
     return tuple(planned)
 
 
-def _time_ms(word: str, where: str) -> int:
+def _time_ms(word: str, where: str, warn: Callable[[str], None]) -> int:
+    if word.startswith("+"):
+        warn(f"{where}: {word[:40]} counts from the start of the run, not from the line before")
     try:
         return round(1000 * _number("time", word.removesuffix("s"), 0.0, LONGEST_S))
     except InputError as error:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+from collections import defaultdict
 from typing import TYPE_CHECKING, Final, assert_never
 
 from chaos import faults as f
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from chaos.active_faults import ActiveFaults
+
 OperatorFault = f.Drain | f.Undrain | f.Transfer
 
 CALL_S: Final = 10.0
@@ -31,22 +34,31 @@ class Operator:
 
     Args:
         connection_file: returns the path of the connection file.
+        faults: gets each action that a node has obeyed.
     """
 
-    def __init__(self, connection_file: Callable[[], Path]) -> None:
+    def __init__(self, connection_file: Callable[[], Path], faults: ActiveFaults) -> None:
         self._connection_file = connection_file
-        self._drained: set[int] = set()
+        self._faults = faults
+        self._turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self.drained: set[int] = set()
+        """The nodes that may be drained. A node that has not answered may obey later."""
 
     async def do(self, fault: OperatorFault) -> str:
         """Do the action of this fault; returns a short description of the answer."""
         if isinstance(fault, f.Drain):
-            self._drained.add(fault.node)
-        return await asyncio.to_thread(_operate, self._connection_file(), fault)
+            self.drained.add(fault.node)
+        async with self._turns[fault.node]:
+            seen = await asyncio.to_thread(_operate, self._connection_file(), fault)
+        added = self._faults.add(fault)
+        if isinstance(fault, f.Transfer):
+            added.end()
+        return seen
 
     async def undrain(self, node: int) -> None:
         """Put a drained node back into service; does nothing for others."""
-        if node in self._drained:
-            self._drained.discard(node)
+        if node in self.drained:
+            self.drained.discard(node)
             with contextlib.suppress(NotDoneError):
                 await self.do(f.Undrain(NodeId(node)))
 

@@ -16,13 +16,12 @@ from typing import TYPE_CHECKING, Final
 
 from chaos import faults as f
 from chaos.driver import tag
-from chaos.faults import Fault, Planned, Schedule
+from chaos.faults import MAX_AWAY, Fault, Planned, Schedule
 from cluster.types import NodeId
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-MAX_AWAY: Final = 2
 FIRST_MS: Final = 2_000
 """The load runs without faults for this long at first."""
 RECOVERY_MS: Final = 7_000
@@ -299,19 +298,13 @@ class _Draft:
 def taken_away(fault: Fault, members: Sequence[int]) -> frozenset[int] | None:
     """The nodes that this fault takes away; None if it takes none away."""
     match fault:
-        case (
-            f.Kill(node) | f.Stop(node) | f.RestartLoop(node) | f.Pause(node) | f.Flap(node)
-            | f.ResetLinks(node) | f.Unplug(node) | f.DiskFull(node) | f.DiskFails(node)
-            | f.DiskRestored(node) | f.ByteFlipped(node) | f.HsmGone(node) | f.Replace(node)
-            | f.Drain(node) | f.PowerCut(node)
-        ):  # fmt: skip
-            return frozenset({node})
         case f.Partition(sides):
             return (frozenset(members) - f.placed(sides, members)[0]) or None
         case f.Cut():
             return frozenset()
         case _:
-            return None
+            node = f.node_of(fault)
+            return frozenset({node}) if node is not None and fault.takes_node_away else None
 
 
 def random_schedule(seed: int, duration_ms: int, kinds: frozenset[str]) -> Schedule:

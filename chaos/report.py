@@ -33,12 +33,14 @@ class Done(Struct, frozen=True):
     """A fault that was applied."""
 
     at_ms: int
-    """Milliseconds since the load began."""
+    """When it took effect, in milliseconds since the load began."""
     fault: Fault
     seen: str
     """What the driver observed, or why the fault failed."""
     outage_ms: int
     """The longest gap between two successes in one shard, until the next fault (`chaos.gaps`)."""
+    asked_ms: int | None = None
+    """When the driver was asked for it. A disk takes seconds to fill, for example."""
 
 
 class RunReport(Struct, frozen=True):
@@ -81,6 +83,8 @@ class RunReport(Struct, frozen=True):
     """The calls that users made during the faults, if the scenario has any."""
     notes: tuple[str, ...] = ()
     """Which faults of the scenario were replaced by gentler ones, and why."""
+    skipped_checks: tuple[str, ...] = ()
+    """A sentence for each check that did not run, with the reason."""
 
     @property
     def good(self) -> bool:
@@ -133,7 +137,7 @@ def as_json(report: RunReport) -> str:
     return msgspec.json.format(msgspec.json.encode(report), indent=1).decode()
 
 
-def as_text(report: RunReport, timeline: Timeline) -> str:
+def as_text(report: RunReport, timeline: Timeline, *more: Section) -> str:
     """The report for the terminal. Its figures and lists are those of the HTML page."""
     page = as_page(report, timeline)
     verdict = "no rule was broken" if report.good else "the checks found violations"
@@ -145,7 +149,7 @@ def as_text(report: RunReport, timeline: Timeline) -> str:
         done, refused, unknown = (phases.get(phase, 0) for phase in ("ok", "fail", "info"))
         lines.append(f"  {op:<10}{done:>16}{refused:>9}{unknown:>17}")
     # The violations come last, where a terminal still shows them.
-    for section in sorted(page.sections, key=lambda each: each.tone == "bad"):
+    for section in sorted((*page.sections, *more), key=lambda each: each.tone == "bad"):
         if section.items:
             lines += ["", f"{section.title}:", *(f"  {each}" for each in section.shown)]
     return "\n".join(lines) + "\n"
@@ -187,6 +191,7 @@ def as_page(report: RunReport, timeline: Timeline) -> Page:
         sections=(
             Section("Violations of the rules in docs/spec/rules.md", report.violations, "bad"),
             Section("Gentler faults than the scenario names", report.notes),
+            Section("Checks that did not run", report.skipped_checks),
             Section("Outages", describe_outages(timeline)),
             Section("Faults", [f"{clock(each.at_ms)} {each.text}" for each in faults]),
             Section("Users with the SDK", _calls(report.calls)),

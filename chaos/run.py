@@ -13,7 +13,7 @@ import asyncio
 import json
 import time
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from chaos import report as pages
 from chaos import verdict
@@ -24,9 +24,9 @@ from chaos.clients.phone import TWINS_FROM
 from chaos.clients.users import Users
 from chaos.driver import DriverError, FaultRefusedError, NotDoneError, refuse_unless_possible
 from chaos.fault_text import describe
-from chaos.faults import DiskSlow, Heal, HsmSlow, LinkSlow, kind
+from chaos.faults import MAX_AWAY, DiskSlow, HsmSlow, LinkSlow, kind
 from chaos.gaps import MS, Gaps
-from chaos.plan import MAX_AWAY, taken_away
+from chaos.plan import taken_away
 from chaos.report import Done, RunReport
 from chaos.timeline import Timeline, timeline_of
 from chaos.trails import Trails
@@ -34,7 +34,7 @@ from chaos.witness import Testimony
 from quorumvault import VaultError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Mapping
     from pathlib import Path
 
     from chaos.driver import Death, Driver
@@ -47,6 +47,15 @@ WAIT_FOR_NODES_S: Final = 180.0
 MAX_LATE_S: Final = 1.0
 SERVED_S: Final = 90.0
 """How long every client may take for two operations after healing; one may wait for a lock."""
+LEAST_LIMIT: Final = 6
+"""The phones keep spare guesses, so a vault must allow this many."""
+LONGEST_GRACE_S: Final = 60
+"""With a longer grace, the phones do not wait for their accounts to be locked."""
+NO_WITNESS: Final = (
+    "The checks of the key shares did not run, because the nodes keep no witness file: at most the"
+    " limit of guesses is evaluated (I1), none without a charge (I2), none after a lock (I3), and"
+    " each attempt to one result (I5). The counts in the answers were checked."
+)
 
 
 @dataclass(frozen=True)
@@ -61,6 +70,7 @@ class RunPlan:
     clients: int
     shards: int
     limit: int
+    grace_s: int = 5
     careful: bool = False
     """Never take away a third node, even if starts take longer than planned."""
     workers: tuple[int, ...] = ()
@@ -71,12 +81,26 @@ class RunPlan:
     """Not empty if others use the vault too. The shares for their accounts are only counted."""
     least_operations: int = 0
     """The run goes on until each phone has done this many."""
+    audit_after: Mapping[int, int] = field(default_factory=dict)
+    """For each node, the last line of its audit trail that is not judged."""
+
+    @property
+    def waits_for_locks(self) -> bool:
+        """Whether the grace is short enough for the phones to wait until it ends."""
+        return self.grace_s <= LONGEST_GRACE_S
 
     @property
     def measures_slowness(self) -> bool:
         """Whether users meet slow parts, which the crowd at its usual pace would overload."""
         slow = any(isinstance(each.fault, DiskSlow | HsmSlow | LinkSlow) for each in self.schedule)
         return slow and self.demand.per_second > 0
+
+
+class _Applied(NamedTuple):
+    effect_ns: int
+    asked_ns: int
+    fault: Fault
+    seen: str
 
 
 class Run:
@@ -94,18 +118,18 @@ class Run:
         self._driver = driver
         self._plan = plan
         self._say = say
-        self._done: list[tuple[int, Fault, str]] = []
-        """(time in ns, fault, result)."""
+        self._done: list[_Applied] = []
         self._violations: list[str] = []
         self._earlier_deaths = len(driver.deaths)
-        self._began_ns = self._stopped_ns = 0
+        self.began_ns = self.stopped_ns = 0
+        """When the clients began, and when all of them had been served after the healing."""
         self._names: dict[int, str] = {}
         """The data center of each node that has been a member."""
         self.final_state = FinalState()
         """The final reads and state hashes, after the run."""
         self.testimony = Testimony({}, (), {})
         """The shares that nodes gave, after the run."""
-        self.trails = Trails(driver.connection_file)
+        self.trails = Trails(driver.connection_file, plan.audit_after)
         self.users = Users(driver.connection_file, plan.demand, plan.seconds)
         self.crowd = Crowd(
             driver.connection_file,
@@ -114,6 +138,8 @@ class Run:
             shards=plan.shards,
             limit=plan.limit,
             prefix=plan.account_prefix,
+            faults=driver.faults,
+            waits_for_locks=plan.waits_for_locks,
         )
 
     @classmethod
@@ -128,6 +154,7 @@ class Run:
         """
         refuse_unless_possible(driver, plan.schedule)
         await driver.start()
+        refuse_unless_possible(driver, plan.schedule)  # A node may have ignored a library.
         return cls(driver, plan, say)
 
     async def go(self, until: Callable[[], Awaitable[None]] | None = None) -> RunReport:
@@ -138,7 +165,7 @@ class Run:
             if self._plan.measures_slowness:
                 crowd.stand_back(self._plan.seconds)
             self._update_nodes()
-            began = self._began_ns = time.monotonic_ns()
+            began = self.began_ns = time.monotonic_ns()
             self._say("  The clients are working, and the faults begin.")
             following = asyncio.create_task(self.trails.follow())
             try:
@@ -157,7 +184,7 @@ class Run:
         gaps = Gaps(
             (event for event in crowd.history.events if event.client < FINAL_FROM),
             crowd.shards,
-            self._stopped_ns,
+            self.stopped_ns,
         )
         return self._report(began, ended, healed_s, gaps)
 
@@ -204,7 +231,6 @@ class Run:
     async def _one(self, planned: Planned) -> None:
         try:
             seen = await self.record(planned.fault, self._driver.apply)
-            self.crowd.damage.add(planned.fault, self._driver.nodes)
         except (DriverError, FaultRefusedError) as error:
             seen = _not_done(error)
             if not isinstance(error, NotDoneError):
@@ -213,14 +239,16 @@ class Run:
 
     async def record(self, fault: Fault, apply: Callable[[Fault], Awaitable[str]]) -> str:
         """Apply a fault, and add it to the report even if that raises an error."""
-        at_ns, seen = time.monotonic_ns(), ""
+        asked_ns, seen = time.monotonic_ns(), ""
+        earlier = len(self._driver.faults.injected)
         try:
             seen = await apply(fault)
         except Exception as error:
             seen = _not_done(error)
             raise
         finally:
-            self._done.append((at_ns, fault, seen))
+            times = (x.began_ns for x in self._driver.faults.injected[earlier:] if x.fault == fault)
+            self._done.append(_Applied(next(times, asked_ns), asked_ns, fault, seen))
             self._update_nodes()
         return seen
 
@@ -233,7 +261,6 @@ class Run:
     async def _heal(self) -> float:
         """End all faults and check liveness; returns the seconds until all members were ready."""
         began = time.monotonic()
-        self.crowd.damage.add(Heal(), self._driver.nodes)
         try:
             await self._driver.heal(HEAL_S)
         except DriverError as error:
@@ -245,7 +272,7 @@ class Run:
             await self.crowd.everybody(SERVED_S, self._plan.least_operations)
         except TimeoutError as error:
             self._violations.append(f"liveness: after healing: {error}")
-        self._stopped_ns = time.monotonic_ns()
+        self.stopped_ns = time.monotonic_ns()
         await self.crowd.stop()
         self._violations += self.crowd.ended
         return healed_s
@@ -290,8 +317,17 @@ class Run:
         self._violations += map(str, found)
         self._violations += verdict.of_nodes(self._deaths, self._driver.logs)
         self._violations += verdict.internal_errors(history)
-        if not self.testimony.given:
+        if self._driver.witnesses is not None and not self.testimony.given:
             self._violations.append("witness: no node gave a share, so the run proves nothing")
+
+    def _skipped_checks(self) -> tuple[str, ...]:
+        skipped = [NO_WITNESS] if self._driver.witnesses is None else []
+        if not self._plan.waits_for_locks:
+            skipped.append(
+                "The check that an account is locked after its last guess (I3) did not run, because"
+                f" the grace of {self._plan.grace_s} s is longer than {LONGEST_GRACE_S} s."
+            )
+        return tuple(skipped)
 
     def _unrecorded(self) -> set[str]:
         """The registrations whose attempts are not in the history."""
@@ -315,8 +351,8 @@ class Run:
 
     def _report(self, began: int, ended: int, healed_s: float, gaps: Gaps) -> RunReport:
         plan = self._plan
-        done = sorted(self._done, key=lambda each: each[0])
-        spans = gaps.spans_ms([at for at, _, _ in done], ended + int(healed_s * 1e9))
+        done = sorted(self._done, key=lambda each: each.effect_ns)
+        spans = gaps.spans_ms([each.effect_ns for each in done], ended + int(healed_s * 1e9))
         figures: dict[str, Any] = pages.counted(self.crowd.history.events, self.testimony)
         return RunReport(
             name=plan.name,
@@ -331,12 +367,13 @@ class Run:
             healed_s=round(healed_s, 1),
             schedule=plan.schedule,
             done=tuple(
-                Done((at - began) // MS, fault, seen, span)
-                for (at, fault, seen), span in zip(done, spans, strict=True)
+                Done((effect - began) // MS, fault, seen, span, (asked - began) // MS)
+                for (effect, asked, fault, seen), span in zip(done, spans, strict=True)
             ),
             impossible=dict(self._driver.impossible),
             deaths=self._deaths,
             notes=plan.notes,
+            skipped_checks=self._skipped_checks(),
             violations=tuple(self._violations),
             audit=pages.audit_counts(self.trails.by_node.values()),
             calls=tuple(self.users.calls),
@@ -349,8 +386,8 @@ class Run:
             [event for event in self.crowd.history.events if event.client < FINAL_FROM],
             readers=range(PROBES_FROM, FINAL_FROM),
             names=self._names,
-            begin_ns=self._began_ns,
-            end_ns=self._stopped_ns,
+            begin_ns=self.began_ns,
+            end_ns=self.stopped_ns,
         )
 
     def write_history(self, path: Path) -> None:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.admin.audit.reader import Reader
-from quorumvault.admin.audit.sources import parsed, read_page
+from quorumvault.admin.audit.sources import checkpoint, parsed, read_node, read_page
 from quorumvault.admin.audit.verify import Verifier
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.errors import AdminError
@@ -26,12 +26,19 @@ COMPLETE_S: Final = 60.0
 POLL_S: Final = 2.0
 
 
-class Trails:
-    """The trails of one vault."""
+def ends_of_trails(connection: Path) -> dict[int, int]:
+    """The number of the newest line of each node; raises AdminError. Blocks."""
+    client = AdminClient.from_connection(connection)
+    return {node: checkpoint(client, node) for node in client.nodes}
 
-    def __init__(self, connection: Path) -> None:
+
+class Trails:
+    """The trails of one vault, without the lines up to the number that `after` has for a node."""
+
+    def __init__(self, connection: Path, after: Mapping[int, int] | None = None) -> None:
         self._connection = connection
-        self._read: dict[int, int] = {}
+        self._after = after or {}
+        self._read = dict(self._after)
         self.earlier: list[Line] = []
         """Lines that were read during the run; a node that is replaced loses its trail."""
         self.exported: list[bytes] = []
@@ -66,12 +73,14 @@ class Trails:
         """Export the trails once they reach these log indices; return what is wrong. Blocks."""
         deadline = time.monotonic() + COMPLETE_S
         while True:
-            reader = Reader([], self._connection, None, report=lambda _: None)
-            verifier = Verifier(reader.authorities([]))
-            self.exported = [data for _, data in reader.rows()]
+            authorities = Reader([], self._connection, None, report=lambda _: None).authorities([])
+            verifier = Verifier(authorities)
+            late = self._export()
             for data in self.exported:
                 verifier.add("export", data)
-            late = [str(error) for error in reader.unanswered.values()] + [
+            for chain in verifier.chains.values():  # The lines that were left out are not missing.
+                chain.pruned = max(chain.pruned, self._after.get(chain.first.node, 0))
+            late += [
                 f"{chain.name} has the events of shard {shard} only up to entry {index}"
                 for chain in verifier.chains.values()
                 for shard, index in enumerate(chain.through)
@@ -81,3 +90,14 @@ class Trails:
                 errors = [each.text for each in verifier.finish() if each.level != "note"]
                 return [f"trail (audit): {each}" for each in late + errors]
             time.sleep(POLL_S)
+
+    def _export(self) -> list[str]:
+        """Read each trail up to a new checkpoint; returns the errors of the nodes."""
+        client, errors = AdminClient.from_connection(self._connection), []
+        self.exported = []
+        for node in client.nodes:
+            try:
+                self.exported += read_node(client, node, self._after.get(node, 0))
+            except AdminError as error:
+                errors.append(str(error))
+        return errors

@@ -115,4 +115,4 @@ def internal_errors(history: Iterable[Event]) -> list[str]:
 
 def testimony_of(driver: Driver) -> Testimony:
     """The shares that all nodes gave."""
-    return witness.read(driver.witnesses)
+    return witness.read(driver.witnesses or ())

@@ -15,13 +15,14 @@ from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
 
+from quorumvault._load_report import LoadReport  # noqa: TC001 - msgspec reads the annotations
 from quorumvault_engines.inputs.files import read_json
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-Command = Literal["inject", "wait", "leader", "load"]
+Command = Literal["inject", "wait", "leader", "logs", "reuse", "load"]
 Outcome = Literal["done", "broken", "refused", "denied", "failed", "unreachable"]
 _CREDENTIALS: Final = struct.Struct("iII")
 """struct ucred: process, user and group."""
@@ -40,10 +41,11 @@ class Answer(msgspec.Struct, frozen=True):
 
     outcome: Outcome
     text: str
+    report: LoadReport | None = None
 
 
 class DemoError(Exception):
-    """The demo did not start, refused a command, or could not carry it out."""
+    """The test's vault is not available, has refused a command, or could not carry it out."""
 
     def __init__(self, text: str, outcome: Outcome = "failed") -> None:
         super().__init__(text)
@@ -70,7 +72,8 @@ def conversation(
     if sys.platform != "linux" or not str(name).startswith("@quorumvault-demo-"):
         raise DemoError(
             f"{path} is not the connection file of a running demo, and no other vault takes "
-            "faults: start one with 'quorumvault demo --connection-file FILE'",
+            "faults: start one with 'quorumvault demo --connection-file FILE', or break a Compose "
+            "stack with 'chaos inject --compose FOLDER'",
             "refused",
         )
     with socket.socket(socket.AF_UNIX) as demo:
@@ -88,21 +91,19 @@ def conversation(
         yield demo
 
 
-def receive(demo: socket.socket) -> str:
-    """Wait for the next answer, and return its text; raises DemoError, RuleBroken."""
+def receive(demo: socket.socket) -> Answer:
+    """Wait for the next answer; raises DemoError unless the command was carried out."""
     try:
         with demo.makefile("rb") as lines:
             answer = msgspec.json.decode(lines.readline(), type=Answer)
     except (OSError, msgspec.DecodeError) as error:
         raise DemoError("the demo has ended before it answered", "unreachable") from error
-    if answer.outcome == "broken":
-        raise RuleBroken(answer.text)
-    if answer.outcome != "done":
+    if answer.outcome not in ("done", "broken"):
         raise DemoError(answer.text, answer.outcome)
-    return answer.text
+    return answer
 
 
 def ask(path: Path, command: Command, words: Sequence[str] = ()) -> str:
     """Send one command, and wait for its answer; raises DemoError, InputError."""
     with conversation(path, command, words) as demo:
-        return receive(demo)
+        return receive(demo).text

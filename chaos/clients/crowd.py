@@ -17,9 +17,9 @@ import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, Self
 
+from chaos.active_faults import ActiveFaults
 from chaos.clients.client import Client, Endpoints, OutOfPatienceError, RefusedError
 from chaos.clients.phone import TOKEN_AGE_S, Phone
-from chaos.damage import Damage
 from chaos.history import History
 from quorumvault_engines.identifiers import shard_of
 
@@ -54,6 +54,8 @@ class Crowd:
         shards: of the vault; each gets probes.
         limit: guesses per registration.
         prefix: of all account names.
+        faults: the driver's faults, which tell whether a quorum is left.
+        waits_for_locks: whether a phone that has no guesses left waits until it is locked.
     """
 
     def __init__(
@@ -65,6 +67,8 @@ class Crowd:
         shards: int,
         limit: int,
         prefix: str = "",
+        faults: ActiveFaults | None = None,
+        waits_for_locks: bool = True,
     ) -> None:
         self._file = connection_file
         self._count = count
@@ -72,8 +76,8 @@ class Crowd:
         self._shards = shards
         self._limit = limit
         self._prefix = prefix
-        self.damage = Damage()
-        """The faults that are in force."""
+        self._faults = faults or ActiveFaults()
+        self._waits_for_locks = waits_for_locks
         self.history = History()
         self.phones: list[Phone] = []
         self.records: dict[str, bytes] = {}
@@ -128,6 +132,7 @@ class Crowd:
                 self.history,
                 random.Random(f"{self._seed} phone {number}"),  # noqa: S311 - a seed reproduces
                 f"{self._prefix}phone-{number}",
+                waits_for_lock=self._waits_for_locks,
             )
             for number in range(self._count)
         ]
@@ -196,7 +201,7 @@ class Crowd:
                 self._down.discard(node)
             else:
                 self._down.add(node)
-            if not self.damage.leaves_quorum(probe.vault.urls, self._down):
+            if not self._faults.leaves_quorum(probe.vault.urls, self._down):
                 self._vault.down_at = max(time.monotonic(), self._quiet_until)
             await self._pause(PROBE_EVERY_S)
 

@@ -43,6 +43,8 @@ TOO_LATE: Final = SHUT | {"superseded", "not-registered", "stale"}
 class Phone(Client):
     """One account and its client, which can also send to all nodes at once."""
 
+    waits_for_lock: bool = True
+    """Otherwise it registers again as soon as its guesses have run out."""
     shut_era: int | None = field(init=False, default=None)
     """The era in which the guesses ran out, until the next registration."""
     done: int = field(init=False, default=0)
@@ -176,10 +178,11 @@ class Phone(Client):
         if kept is not None and await self._proved_in_time(*kept):
             self.shut_era = None
             return
-        await self._until_locked()
-        code = await self._refused()
-        if code != "locked":
-            self.expect.refused(f"after the lock a new attempt got {code or 'an evaluation'}")
+        if self.waits_for_lock:
+            await self._until_locked()
+            code = await self._refused()
+            if code != "locked":
+                self.expect.refused(f"after the lock a new attempt got {code or 'an evaluation'}")
         await self.register(b"right %d" % self.random.getrandbits(32))
 
     async def _refused(self) -> str | None:

@@ -3,31 +3,46 @@
 Nodes are killed, paused, stopped and started with Docker commands. Their network interface between
 the nodes can be removed while clients still reach them, packets can be dropped in their network
 namespace, and the token directory can be removed. No fault of this driver may end a node, so every
-end that the driver did not cause is a violation; Docker's events report them.
+end that nobody has asked for is a violation; Docker's events report them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import os
 import time
 from collections import Counter, defaultdict
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import aiohttp
 import msgspec
 
 from chaos import faults as f
+from chaos.active_faults import ActiveFaults
+from chaos.docker.containers import PROJECT_LABEL, SEATS
 from chaos.docker.network import ContainerNetwork, why_no_cut
-from chaos.docker.stack import CHAOS_PLACE, SEATS, Place, Stack
-from chaos.driver import Death, DriverError, FaultRefusedError, refusals, tag
+from chaos.docker.stack import CHAOS_PLACE, Place, Stack
+from chaos.driver import (
+    Death,
+    DriverError,
+    FaultRefusedError,
+    NotDoneError,
+    refuse_unless_supported,
+    unsupported,
+)
+from chaos.faults import Lasts, Need
 from chaos.operator_faults import Operator
+from node.hardening import end_with_parent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
 
+    from chaos.docker.containers import Containers
+    from chaos.docker.network import Cuts
     from chaos.faults import Fault
 
 READY_S: Final = 1.0
@@ -41,101 +56,68 @@ KILLED: Final = 137
 """The exit code after SIGKILL."""
 TERMINATED: Final = 143
 """The exit code after SIGTERM while Python is still importing."""
+ENDING_SIGNALS: Final = ("9", "15")
 FREEZE_TRIES: Final = 5
 FREEZE_FAILED: Final = "unable to freeze"
-PROCESS: Final = "use the driver 'process'"
+PROCESS: Final = "use the driver 'process', as LocalVault does"
 SIMULATOR: Final = "use the simulator"
-NEVER: Final[dict[type[msgspec.Struct], str]] = {
-    f.BadWire: f"TCP does not lose, duplicate or reorder data; {SIMULATOR}",
-    f.SlowWire: f"delays need the kernel module netem, which is often missing; {PROCESS}",
-    f.LinkSlow: f"delays need the kernel module netem, which is often missing; {PROCESS}",
-    f.LookupSlow: f"Docker's name server cannot be slowed down; {PROCESS}",
-    f.DiskSlow: f"Docker cannot make a volume fail or slow; {PROCESS}",
-    f.DiskFull: f"a Docker volume has no size limit; {PROCESS}",
-    f.DiskFreed: f"a Docker volume has no size limit; {PROCESS}",
-    f.DiskFails: f"Docker cannot make a volume fail or slow; {PROCESS}",
-    f.PowerCut: f"a volume keeps the writes that were not synced; {PROCESS}",
-    f.TornWrite: f"a container cannot write half a sector; {SIMULATOR}",
-    f.DiskCopied: f"this driver does not change the contents of volumes; {PROCESS}",
-    f.DiskRestored: f"this driver does not change the contents of volumes; {PROCESS}",
-    f.ByteFlipped: f"this driver does not change the contents of volumes; {PROCESS}",
-    f.HsmSlow: f"the image has no module that slows SoftHSM down; {PROCESS}",
-    f.ClockJump: f"containers share the machine's clock; {PROCESS}",
-    f.ClockDrift: f"containers share the machine's clock; {PROCESS}",
-    f.ClockStrobe: f"containers share the machine's clock; {PROCESS}",
-    f.Replace: f"the compose file has only five nodes; {PROCESS}",
+NEVER: Final = {
+    Need.MESSAGES: f"TCP does not lose, duplicate or reorder data; {SIMULATOR}",
+    Need.SECTORS: f"a container cannot write half a sector; {SIMULATOR}",
+    Need.LOOKUP_LIBRARY: f"Docker's name server cannot be slowed down; {PROCESS}",
+    Need.DELAYS: f"delays need the kernel module netem, which is often missing; {PROCESS}",
+    Need.DISK_LIBRARY: f"Docker cannot make a volume fail or slow; {PROCESS}",
+    Need.SMALL_DISK: f"a Docker volume has no size limit; {PROCESS}",
+    Need.LOOP_DISK: f"a volume keeps the writes that were not synced; {PROCESS}",
+    Need.DISK_CONTENTS: f"this driver does not change the contents of volumes; {PROCESS}",
+    Need.HSM_LIBRARY: f"the image has no module that slows SoftHSM down; {PROCESS}",
+    Need.CLOCK_LIBRARY: f"containers share the machine's clock; {PROCESS}",
+    Need.NEW_NODE: f"the compose file has only five nodes; {PROCESS}",
 }
-NEEDS_RULES: Final = (f.Cut, f.Partition, f.Flap, f.ResetLinks)
 
 
-class _Ended(msgspec.Struct, frozen=True):
-    """Docker's event for a container that ended; other fields are ignored."""
+class _Event(msgspec.Struct, frozen=True):
+    """Docker's event for a container that got a signal, or ended; other fields are ignored."""
 
     name: str
-    exit_code: str = msgspec.field(name="exitCode")
+    signal: str = ""
+    exit_code: str = msgspec.field(name="exitCode", default="")
 
 
-class DockerDriver:
-    """Five node containers; see `chaos.driver.Driver`.
-
-    Args:
-        root: an empty or new folder for connection file, witness files and logs.
-        shards: Raft groups.
-        limit: guesses per registration.
-        grace_s: seconds of grace after the last guess.
-        workers: for each seat; by default one.
-        say: called with progress messages.
-    """
+class ContainerDriver:
+    """The faults of five node containers. A subclass says where the containers come from."""
 
     name = "docker"
+    excuse_for_signals = ""
+    """Not empty if others may stop the nodes, too, as `make roll` does."""
 
-    def __init__(
-        self,
-        root: Path,
-        *,
-        shards: int = 3,
-        limit: int = 10,
-        grace_s: int = 5,
-        workers: tuple[int, ...] = (),
-        place: Place = CHAOS_PLACE,
-        say: Callable[[str], None] = lambda _: None,
-    ) -> None:
-        self._stack = Stack(
-            root, shards=shards, limit=limit, grace_s=grace_s, workers=workers, place=place
+    def __init__(self, stack: Containers, connection_file: Path) -> None:
+        self._stack = stack
+        self.connection_file = connection_file
+        self.faults = ActiveFaults()
+        self._network = ContainerNetwork(
+            stack, lambda: self.faults.cuts(self.nodes), self._remember
         )
-        self._network = ContainerNetwork(self._stack)
-        self._say = say
-        self.impossible: Mapping[str, str] = _impossible()
+        no_cut = why_no_cut()
+        self.impossible: Mapping[str, str] = unsupported(
+            NEVER | ({Need.CUTS: no_cut} if no_cut else {})
+        )
         self._turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._ours: Counter[tuple[int, int]] = Counter()
         """(node, exit code) of ends that the driver caused and Docker has not reported yet."""
-        self._frozen: set[int] = set()
-        self._unplugged: set[int] = set()
         self._tokenless: set[int] = set()
-        self._operator = Operator(lambda: self.connection_file)
+        self._operator = Operator(lambda: self.connection_file, self.faults)
         self._deaths: list[Death] = []
         self._events: asyncio.subprocess.Process | None = None
         self._watch: asyncio.Task[None] | None = None
 
-    @property
-    def stack(self) -> Stack:
-        """The containers, for tests."""
-        return self._stack
+    def _remember(self, cuts: Cuts) -> None:
+        """Keep the cuts for a later command, if the containers outlive this one."""
 
     @property
     def nodes(self) -> tuple[int, ...]:
         """Ids of the members, running or not."""
-        return SEATS
-
-    @property
-    def connection_file(self) -> Path:
-        """The connection file, with the ports on loopback."""
-        return self._stack.connection_file
-
-    @property
-    def witnesses(self) -> Sequence[Path]:
-        """The witness files of all nodes."""
-        return [self._stack.witness(seat) for seat in SEATS]
+        return tuple(self._stack.seats)
 
     @property
     def logs(self) -> Mapping[int, Path]:
@@ -147,49 +129,46 @@ class DockerDriver:
         """Nodes that ended by themselves so far."""
         return self._deaths
 
-    async def start(self) -> None:
-        """Start the containers and wait until every node is ready."""
-        await self._stack.refuse_if_taken()
-        project = self._stack.place.project
+    async def _begin_watching(self) -> None:
         self._events = await asyncio.create_subprocess_exec(
-            "docker", "events", "--filter", f"label=com.docker.compose.project={project}",
-            "--filter", "event=die", "--format", "{{json .Actor.Attributes}}",
+            "docker", "events", f"--filter=label={PROJECT_LABEL}={self._stack.project}",
+            "--filter=event=die", "--filter=event=kill", f"--since={time.time():.6f}",
+            "--format={{json .Actor.Attributes}}",
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             start_new_session=True,
+            preexec_fn=partial(end_with_parent, os.getpid()),
         )  # fmt: skip
         self._watch = asyncio.create_task(self._follow(self._events))
-        self._say("starting five containers (the first time this builds an image)")
-        await self._stack.up()
-        await self._until_ready(START_S)
-        for path in self.witnesses:  # the probe of `make up` has made attempts of its own
-            os.truncate(path, 0)
 
     async def stop(self) -> None:
-        """Remove everything that was started here, except the logs."""
+        """Stop watching the containers."""
         if self._events is not None and self._watch is not None:
             self._watch.cancel()
             with contextlib.suppress(ProcessLookupError):
                 self._events.kill()
             await self._events.wait()
             await asyncio.gather(self._watch, return_exceptions=True)
-        await self._stack.down()
 
     async def _follow(self, events: asyncio.subprocess.Process) -> None:
         """Record every node that ends without the driver."""
         if events.stdout is None:
             raise DriverError("docker events has no output")
+        asked_to_end: set[str] = set()
         async for line in events.stdout:
-            ended = msgspec.json.decode(line, type=_Ended)
-            seat, code = self._stack.seat(ended.name), int(ended.exit_code)
-            if seat is None:
+            event = msgspec.json.decode(line, type=_Event)
+            if event.signal in ENDING_SIGNALS:
+                asked_to_end.add(event.name)
+            if not event.exit_code or (node := self._stack.node(event.name)) is None:
                 continue
-            if self._ours[seat, code] > 0:
-                self._ours[seat, code] -= 1
+            excuse = self.excuse_for_signals if event.name in asked_to_end else ""
+            asked_to_end.discard(event.name)
+            now, code = time.monotonic_ns(), int(event.exit_code)
+            if self._ours[node, code] > 0:
+                self._ours[node, code] -= 1
                 continue
-            now = time.monotonic_ns()
-            last = await asyncio.to_thread(self._stack.last_line, seat)
-            self._deaths.append(Death(now, seat, code, last, ""))
+            last = await asyncio.to_thread(self._stack.last_line, node)
+            self._deaths.append(Death(now, node, code, last, excuse))
 
     def _watched(self) -> None:
         """Check that ends of nodes are still being reported.
@@ -206,22 +185,22 @@ class DockerDriver:
         """The members that are ready."""
         timeout = aiohttp.ClientTimeout(total=READY_S)
         async with aiohttp.ClientSession(timeout=timeout) as session:
-            found = await asyncio.gather(*(self._is_ready(session, seat) for seat in SEATS))
-        return frozenset(seat for seat, able in zip(SEATS, found, strict=True) if able)
+            found = await asyncio.gather(*(self._is_ready(session, node) for node in self.nodes))
+        return frozenset(itertools.compress(self.nodes, found))
 
-    async def _is_ready(self, session: aiohttp.ClientSession, seat: int) -> bool:
+    async def _is_ready(self, session: aiohttp.ClientSession, node: int) -> bool:
         try:
-            async with session.get(self._stack.ready_url(seat)) as answer:
+            async with session.get(self._stack.ready_url(node)) as answer:
                 return answer.status == 200
         except (aiohttp.ClientError, TimeoutError):
             return False
 
-    async def _answers(self, seat: int) -> str:
+    async def _answers(self, node: int) -> str:
         """A text that says whether a node can be reached from outside its network."""
         try:
             async with (
                 aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=ANSWER_S)) as session,
-                session.get(self._stack.ready_url(seat)) as answer,
+                session.get(self._stack.ready_url(node)) as answer,
             ):
                 return f"its ops port answers {answer.status}"
         except (aiohttp.ClientError, TimeoutError) as error:
@@ -229,67 +208,63 @@ class DockerDriver:
 
     async def _until_ready(self, timeout_s: float) -> None:
         deadline = time.monotonic() + timeout_s
-        while missing := set(SEATS) - await self.ready():
+        while missing := set(self.nodes) - await self.ready():
             if time.monotonic() > deadline:
                 lines = [
-                    f"node {seat}: {await asyncio.to_thread(self._stack.last_line, seat)}"
-                    for seat in sorted(missing)
+                    f"node {node}: {await asyncio.to_thread(self._stack.last_line, node)}"
+                    for node in sorted(missing)
                 ]
                 raise DriverError(f"not ready after {timeout_s:.0f} s: {'; '.join(lines)}")
             await asyncio.sleep(POLL_S)
 
-    async def apply(self, fault: Fault) -> str:
+    async def apply(self, fault: Fault) -> str:  # noqa: C901 - one case per kind
         """See `chaos.driver.Driver.apply`."""
-        kind = tag(type(fault))
-        for refusal in refusals(self, [kind]):
-            raise FaultRefusedError(refusal)
+        refuse_unless_supported(self, fault)
+        if (node := f.node_of(fault)) is not None and node not in self.nodes:
+            raise DriverError(f"{f.kind(fault)}: there is no node {node}")
+        if Need.CUTS in fault.needs:
+            await self._network.require_namespaces()
         match fault:
             case f.Heal():
-                return await self._heal_all()
-            case f.Cut(sender, receiver):
-                await self._network.cut(sender, receiver)
-                return "blocked"
-            case f.Partition(sides):
-                before = self._network.dropped
-                cut = await self._network.partition(f.placed(sides, SEATS))
-                return (
-                    f"{cut} directions cut, {self._network.dropped - before} packets were dropped"
-                )
-        number = fault.node  # type: ignore[union-attr]  # BadWire and SlowWire are refused above
-        if number not in SEATS:
-            raise DriverError(f"{kind}: there is no node {number}")
-        async with self._turns[number]:
-            return await self._to_one(fault)
+                return await self._heal_all(fault)
+            case f.Cut() | f.Partition():
+                return await self._cut(fault)
+            case f.Flap():
+                return await self.faults.flap(fault, self._network.set_links)
+            case f.ResetLinks(node):
+                count = await self._network.reset(node)
+                self.faults.add(fault).end()
+                return f"{count} connections reset"
+            case f.Drain() | f.Undrain() | f.Transfer():
+                return await self._operator.do(fault)
+            case f.RestartLoop(node):
+                restart = partial(self._restart, node)
+                return await self.faults.restart_loop(fault, self._turns[node], restart)
+            case f.Stop(node):
+                async with self._turns[node]:
+                    return await self._drain(fault)
+            case _ if node is not None:
+                async with self._turns[node]:
+                    seen = await self._to_container(fault)
+                    self.faults.add(fault)
+                    return seen
+            case _:
+                raise FaultRefusedError(f"driver {self.name!r} cannot inject {f.kind(fault)}")
 
-    async def _to_one(self, fault: Fault) -> str:  # noqa: C901, PLR0912 - one case per kind
+    async def _to_container(self, fault: Fault) -> str:
         match fault:
             case f.Kill(node):
                 return await self._kill(node)
             case f.Start(node):
                 return await self._begin(node)
-            case f.Stop(node):
-                return await self._drain(node)
-            case f.RestartLoop(node, times, every_ms):
-                for _ in range(times):
-                    await self._kill(node)
-                    await self._begin(node)
-                    await asyncio.sleep(every_ms / 1000)
-                return f"killed and started {times} times"
             case f.Pause(node):
                 return await self._freeze(node)
             case f.Resume(node):
                 await self._thaw(node)
                 return "it runs again"
-            case f.Flap(node, times, every_ms):
-                for turn in range(2 * times):
-                    await self._network.isolate(node, cut=turn % 2 == 0)
-                    await asyncio.sleep(every_ms / 1000)
-                return f"disconnected {times} times"
-            case f.ResetLinks(node):
-                return f"{await self._network.reset(node)} connections reset"
             case f.Unplug(node):
-                await self._stack.unplug(node)
-                self._unplugged.add(node)
+                if self._stack.is_plugged(await self._stack.inspect(node)):
+                    await self._stack.unplug(node)
                 return f"removed; {await self._answers(node)}"
             case f.Plug(node):
                 await self._plug(node)
@@ -301,13 +276,24 @@ class DockerDriver:
             case f.HsmBack(node):
                 await self._hsm_back(node)
                 return "token directory restored"
-            case f.Drain() | f.Undrain() | f.Transfer():
-                return await self._operator.do(fault)
             case _:
-                raise FaultRefusedError(f"driver {self.name!r} cannot inject {tag(type(fault))}")
+                raise FaultRefusedError(f"driver {self.name!r} cannot inject {f.kind(fault)}")
+
+    async def _cut(self, fault: f.Cut | f.Partition) -> str:
+        before, added = self._network.dropped, self.faults.add(fault)
+        await self._network.set_links()
+        added.took_effect()
+        if isinstance(fault, f.Cut):
+            return "blocked"
+        cut, dropped = len(self._network.applied), self._network.dropped - before
+        return f"{cut} directions cut, {dropped} packets were dropped"
+
+    async def _restart(self, node: int) -> None:
+        await self._kill(node)
+        await self._begin(node)
 
     async def _kill(self, node: int) -> str:
-        if not await self._stack.running(node):
+        if not (await self._stack.inspect(node)).state.running:
             return "it was down already"
         await self._thaw(node)
         with self._ending(node, KILLED):
@@ -315,19 +301,22 @@ class DockerDriver:
         await self._stack.do("wait", node)
         return "SIGKILL"
 
-    async def _drain(self, node: int) -> str:
+    async def _drain(self, fault: f.Stop) -> str:
         """Send SIGTERM, and wait until the node has drained and ended.
 
         Raises:
             DriverError: it did not end in time, or not with 0.
         """
-        if not await self._stack.running(node):
+        node = fault.node
+        if not (await self._stack.inspect(node)).state.running:
+            self.faults.add(fault)
             return "it was down already"
         began = time.monotonic()
         codes = {0} if node in await self.ready() else {0, TERMINATED}
+        self.faults.add(fault)
         with self._ending(node, *codes):
             await self._stack.do("stop", node, "--time", str(STOP_S), timeout_s=2.0 * STOP_S)
-            code = int(await self._stack.inspect(node, ".State.ExitCode"))
+            code = (await self._stack.inspect(node)).state.exit_code
             if code not in codes:
                 raise DriverError(f"node {node} was asked to stop, but exited with code {code}")
         for other in codes - {code}:
@@ -346,12 +335,11 @@ class DockerDriver:
             raise
 
     async def _begin(self, node: int) -> str:
-        if await self._stack.running(node):
+        if (await self._stack.inspect(node)).state.running:
             return "it was already running"
         await self._stack.do("start", node)
-        if tag(f.Cut) not in self.impossible:
-            # The new network namespace exists long before the node listens.
-            await self._network.apply_rules(node)
+        self.faults.node_starts(node)
+        await self._network.set_links()  # Its new namespace exists long before the node listens.
         return "started"
 
     async def _freeze(self, node: int) -> str:
@@ -359,6 +347,11 @@ class DockerDriver:
 
         Retry, because Docker gives up if a busy machine does not freeze the process at once.
         """
+        state = (await self._stack.inspect(node)).state
+        if not state.running:
+            raise NotDoneError(f"node {node} is not running, so it cannot be paused")
+        if state.paused:
+            return "it was frozen already"
         for tries in range(1, FREEZE_TRIES + 1):
             try:
                 await self._stack.do("pause", node)
@@ -367,49 +360,97 @@ class DockerDriver:
                     raise
             else:
                 break
-        self._frozen.add(node)
         return "frozen"
 
     async def _thaw(self, node: int) -> None:
-        if node in self._frozen:
+        if (await self._stack.inspect(node)).state.paused:
             await self._stack.do("unpause", node)
-            self._frozen.discard(node)
 
     async def _plug(self, node: int) -> None:
-        if node in self._unplugged:
+        if not self._stack.is_plugged(await self._stack.inspect(node)):
             await self._stack.plug(node)
-            self._unplugged.discard(node)
 
     async def _hsm_back(self, node: int) -> None:
         if node in self._tokenless:
             await self._stack.move_tokens(node, away=False)
             self._tokenless.discard(node)
 
-    async def _heal_all(self) -> str:
+    async def _heal_all(self, fault: f.Heal) -> str:
         """End every fault and start all nodes, without waiting until they are ready."""
         self._watched()
-        await self._network.heal()
-        started = []
-        for node in SEATS:
-            async with self._turns[node]:
-                await self._thaw(node)
-                await self._plug(node)
-                await self._hsm_back(node)
-                if await self._begin(node) == "started":
-                    started.append(node)
-                else:
-                    await self._operator.undrain(node)
+        self.faults.add(fault)
+        await self._network.set_links()
+        started = [node for node in self.nodes if await self._heal_node(node)]
         return f"started the nodes {started}" if started else "no node was started"
+
+    async def _heal_node(self, node: int) -> bool:
+        """Returns whether the node was started."""
+        async with self._turns[node]:
+            # A fault may have waited for its turn since before the healing.
+            self.faults.end_of_node(node, Lasts.UNTIL_START, Lasts.UNTIL_EXIT, Lasts.UNTIL_ENDED)
+            container = await self._stack.inspect(node)
+            if container.state.paused:
+                await self._stack.do("unpause", node)
+            if not self._stack.is_plugged(container):
+                await self._stack.plug(node)
+            await self._hsm_back(node)
+            if container.state.running:
+                await self._operator.undrain(node)
+            else:
+                await self._begin(node)
+            return not container.state.running
 
     async def heal(self, timeout_s: float) -> None:
         """See `chaos.driver.Driver.heal`."""
-        await self._heal_all()
+        await self._heal_all(f.Heal())
         await self._until_ready(timeout_s)
 
 
-def _impossible() -> dict[str, str]:
-    """The faults that these containers cannot do, and why."""
-    found = {tag(kind): reason for kind, reason in NEVER.items()}
-    if reason := why_no_cut():
-        found |= {tag(kind): f"{reason}; {PROCESS}" for kind in NEEDS_RULES}
-    return found
+class DockerDriver(ContainerDriver):
+    """Five containers that exist only for one run; see `chaos.driver.Driver`.
+
+    Args:
+        root: an empty or new folder for connection file, witness files and logs.
+        shards: Raft groups.
+        limit: guesses per registration.
+        grace_s: seconds of grace after the last guess.
+        workers: for each seat; by default one.
+        say: called with progress messages.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        *,
+        shards: int = 3,
+        limit: int = 10,
+        grace_s: int = 5,
+        workers: tuple[int, ...] = (),
+        place: Place = CHAOS_PLACE,
+        say: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        self.stack = Stack(
+            root, shards=shards, limit=limit, grace_s=grace_s, workers=workers, place=place
+        )
+        super().__init__(self.stack, self.stack.connection_file)
+        self._say = say
+
+    @property
+    def witnesses(self) -> Sequence[Path]:
+        """The witness files of all nodes."""
+        return [self.stack.witness(seat) for seat in SEATS]
+
+    async def start(self) -> None:
+        """Start the containers and wait until every node is ready."""
+        await self.stack.refuse_if_taken()
+        await self._begin_watching()
+        self._say("starting five containers (the first time this builds an image)")
+        await self.stack.up()
+        await self._until_ready(START_S)
+        for path in self.witnesses:  # the probe of `make up` has made attempts of its own
+            os.truncate(path, 0)
+
+    async def stop(self) -> None:
+        """Remove everything that was started here, except the logs."""
+        await super().stop()
+        await self.stack.down()

@@ -1,9 +1,9 @@
-"""Cuts between containers: the receiver's network namespace drops the packets.
+"""Cuts between containers: the network namespaces of both ends drop the packets.
 
-A rule disappears with its namespace, so nothing is left behind if a run is killed, but a restarted
-container needs its rules again (`apply_rules`). TCP retransmits dropped packets, as on a broken
-route. A one-way cut also drops the acknowledgements for the other direction, which then stops after
-some segments. So one-way cuts have more effect here than with the proxies of node processes.
+A rule disappears with its namespace, so a restarted container needs its rules again. TCP
+retransmits dropped packets, as on a broken route. A one-way cut also drops the acknowledgements for
+the other direction, which then stops after some segments. So one-way cuts have more effect here
+than with the proxies of node processes.
 """
 
 from __future__ import annotations
@@ -15,114 +15,142 @@ import shutil
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from chaos.docker.stack import SEATS, Stack, run
-from chaos.driver import DriverError
+from chaos import wan_service
+from chaos.docker.containers import run
+from chaos.driver import DriverError, FaultRefusedError, NotDoneError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterator
 
-PEER_PORT: Final = 7443
-"""listen.peer of deploy/config/node.toml."""
-DOWN: Final = "0"
-"""Docker's process id for a container that does not run."""
+    from chaos.docker.containers import Container, Containers
+
+Cuts = frozenset[tuple[int, int]]
+"""Directions, as (sender, receiver)."""
+
+CHAIN: Final = "quorumvault-chaos"
+"""Our own chain, so that the rules of `make incident` stay."""
 PROGRAMS: Final = {"nsenter": "util-linux", "iptables-restore": "iptables", "ss": "iproute2"}
 """Required programs with their Debian packages."""
-DROPPED: Final = re.compile(r"^\[(\d+):\d+\] -A INPUT .* -j DROP$", re.MULTILINE)
-PAIRS: Final = frozenset((one, other) for one in SEATS for other in SEATS if one != other)
+DROPPED: Final = re.compile(rf"^\[(\d+):\d+\] -A {CHAIN} .* -j DROP$", re.MULTILINE)
+USE_UNPLUG: Final = "use the fault unplug, which cuts one node off through Docker"
 
 
 def why_no_cut() -> str | None:
     """Why no rule can be set here; None if it can."""
     if os.geteuid() != 0:
-        return "a rule in the containers' network namespaces needs root"
+        return f"a rule in the containers' networks needs root: run it with sudo, or {USE_UNPLUG}"
     for program, package in PROGRAMS.items():
         if shutil.which(program) is None:
             return f"{program} is not installed: on Debian, apt-get install {package}"
     if not os.environ.get("DOCKER_HOST", "unix://").startswith("unix://"):
-        return "Docker's daemon is not on this machine ($DOCKER_HOST)"
+        return f"Docker's daemon is not on this machine ($DOCKER_HOST): {USE_UNPLUG}"
     return None
 
 
 class ContainerNetwork:
-    """The cuts between the containers."""
+    """The cuts between the containers.
 
-    def __init__(self, stack: Stack) -> None:
+    Args:
+        stack: the containers.
+        wanted: returns the cuts that follow from the faults in force.
+        remember: called with all cuts that may have rules, whenever those change.
+    """
+
+    def __init__(
+        self, stack: Containers, wanted: Callable[[], Cuts], remember: Callable[[Cuts], None]
+    ) -> None:
         self._stack = stack
-        self._cut: frozenset[tuple[int, int]] = frozenset()
-        """The directions that are cut, as (sender, receiver)."""
+        self._wanted = wanted
+        self._remember = remember
+        self.applied: Cuts = frozenset()
         self.dropped = 0
         """Dropped packets, read whenever rules are replaced."""
         self._turn = asyncio.Lock()
 
-    async def cut(self, sender: int, receiver: int) -> None:
-        """Cut one direction."""
-        await self._become(self._cut | {(sender, receiver)})
+    async def require_namespaces(self) -> None:
+        """Raise FaultRefusedError unless the processes of the containers are visible here."""
+        for node, container in (await self._stack.inspect_all()).items():
+            is_hidden = container.state.running and not _is_visible(container)
+            if is_hidden and (await self._stack.inspect(node)).state == container.state:
+                raise FaultRefusedError(
+                    f"the process of node {node} is not visible here, as with Docker Desktop or "
+                    f"in a container: run this on Docker's own machine, or {USE_UNPLUG}"
+                )
 
-    async def partition(self, sides: Iterable[frozenset[int]]) -> int:
-        """Connect only containers of the same side; returns the number of cut directions."""
-        groups = tuple(sides)
-        cut = {
-            (one, other)
-            for one, other in PAIRS
-            if not any(one in side and other in side for side in groups)
-        }
-        await self._become(frozenset(cut))
-        return len(cut)
-
-    async def isolate(self, seat: int, *, cut: bool) -> None:
-        """Cut or open all directions of a node."""
-        its = {pair for pair in PAIRS if seat in pair}
-        await self._become(self._cut | its if cut else self._cut - its)
-
-    async def heal(self) -> None:
-        """End every cut."""
-        await self._become(frozenset())
-
-    async def _become(self, cut: frozenset[tuple[int, int]]) -> None:
-        changed = {receiver for _, receiver in self._cut ^ cut}
-        self._cut = cut
-        for receiver in sorted(changed):
-            await self.apply_rules(receiver)
-
-    async def apply_rules(self, receiver: int) -> None:
-        """Set the rules of a running container.
+    async def set_links(self) -> None:
+        """Give every running container the rules for the wanted cuts.
 
         Raises:
             DriverError: the kernel refused them.
         """
         async with self._turn:  # otherwise the older of two sets of rules could be written last
-            pid = await self._stack.inspect(receiver, ".State.Pid")
-            senders = sorted(sender for sender, other in self._cut if other == receiver)
-            rules = [f"-A INPUT -s {self._stack.address(sender)} -j DROP" for sender in senders]
-            text = "\n".join(("*filter", "-F INPUT", *rules, "COMMIT", ""))
-            try:
-                if pid != DOWN:
-                    told = await run([*_inside(pid), "iptables-save", "--counters"])
-                    self.dropped += sum(map(int, DROPPED.findall(told)))
-                    await run([*_inside(pid), "iptables-restore", "--noflush"], text.encode())
-            except DriverError:
-                if _alive(pid):
-                    raise
-                # The container has just ended, and with it its namespace; the next start calls this
-                # again.
+            cuts = self._wanted()
+            if not cuts and not self.applied:
+                return
+            self.applied |= cuts
+            self._remember(self.applied)
+            for node, container in (await self._stack.inspect_all()).items():
+                rules = [rule for cut in sorted(cuts) if node in cut for rule in self._rules(*cut)]
+                await self._replace_rules(container, rules)
+            self.applied = cuts
+            self._remember(cuts)
 
-    async def reset(self, seat: int) -> int:
+    def _rules(self, sender: int, receiver: int) -> Iterator[str]:
+        stack = self._stack
+        source, target = stack.address(sender), stack.address(receiver)
+        yield f"-s {source} -d {target}"
+        if stack.wan != "none":  # Each of the two nodes has a port of the proxy for the other.
+            proxy, seats = f"{stack.net}.0.20", (stack.seats[sender], stack.seats[receiver])
+            yield f"-s {source} -d {proxy} -p tcp --dport {wan_service.port(*seats)}"
+            yield f"-s {proxy} -d {target} -p tcp --sport {wan_service.port(*seats[::-1])}"
+
+    async def _replace_rules(self, container: Container, rules: list[str]) -> None:
+        if not _is_visible(container):
+            return
+        try:
+            before = await run([*_inside(container), "iptables-save", "--counters"])
+            self.dropped += sum(map(int, DROPPED.findall(before)))
+            jumps = [f"-I {each} -j {CHAIN}" for each in ("INPUT", "OUTPUT") if CHAIN not in before]
+            drops = [f"-A {CHAIN} {rule} -j DROP" for rule in rules]
+            lines = ("*filter", f":{CHAIN} - [0:0]", f"-F {CHAIN}", *jumps, *drops, "COMMIT", "")
+            argv = [*_inside(container), "iptables-restore", "--noflush", "--wait"]
+            await run(argv, "\n".join(lines).encode())
+        except DriverError:
+            if _is_visible(container):
+                raise
+            # The container has just ended. Its next start sets the rules again.
+
+    async def reset(self, node: int) -> int:
         """Reset every connection with other nodes; returns their number.
 
         Raises:
             DriverError: the node is down, or the kernel refused.
         """
-        pid = await self._stack.inspect(seat, ".State.Pid")
-        if pid == DOWN:
-            raise DriverError(f"node {seat} is down: it has no connections")
-        ours = f"( sport = :{PEER_PORT} or dport = :{PEER_PORT} )"
-        argv = [*_inside(pid), "ss", "-K", "-H", "-t", "state", "established", ours]
-        return len((await run(argv)).splitlines())
+        container = await self._stack.inspect(node)
+        if not _is_visible(container):
+            raise NotDoneError(f"node {node} is down: it has no connections")
+        peer, first = wan_service.PEER_PORT, wan_service.FIRST_PORT
+        to_proxy = f"( dport > :{first} and dport < :{first + 100} )"
+        ours = f"( sport = :{peer} or dport = :{peer} or {to_proxy} )"
+        argv = [*_inside(container), "ss", "-H", "-t", "state", "established", ours]
+        were_open = await run(argv)
+        count = len((await run([*argv, "--kill"])).splitlines())
+        if were_open and not count and await run(argv):  # ss skips what the kernel cannot close
+            raise FaultRefusedError(
+                "this kernel cannot reset connections (CONFIG_INET_DIAG_DESTROY); use flap instead"
+            )
+        return count
 
 
-def _alive(pid: str) -> bool:
-    return Path(f"/proc/{pid}").exists()
+def _is_visible(container: Container) -> bool:
+    """Whether its process id means its process here. Any other one may be in the host's network."""
+    process = Path(f"/proc/{container.state.pid}")
+    try:
+        is_ours = any(container.id in (process / x).read_text() for x in ("cgroup", "mountinfo"))
+        return is_ours and not (process / "ns/net").samefile("/proc/self/ns/net")
+    except OSError:
+        return False
 
 
-def _inside(pid: str) -> tuple[str, ...]:
-    return ("nsenter", "--target", pid, "--net")
+def _inside(container: Container) -> tuple[str, ...]:
+    return ("nsenter", "--target", str(container.state.pid), "--net")

@@ -8,38 +8,27 @@ and removes the restart policy, because the driver decides about restarts.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 import os
 import shutil
-import signal
-import subprocess
 import sys
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from chaos.docker.containers import NO_DOCKER, SEATS, Containers, names_in, run
 from chaos.driver import DriverError
 from quorumvault_engines.text import shell_word
 
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
 DEPLOY: Final = Path(__file__).parents[2] / "deploy"
 IMAGE: Final = "quorumvault:local"
-SEATS: Final = (1, 2, 3, 4, 5)
 WITNESS: Final = "witness.jsonl"
 WITNESS_FOLDER: Final = "/var/lib/quorumvault-witness"
-TOKENS: Final = "/var/lib/quorumvault-token/tokens"
-TOKENS_AWAY: Final = "/var/lib/quorumvault-token/tokens-away"
 LOG_SIZE: Final = "200m"
 """The log of a node must be complete; an hour of chaos writes some megabytes."""
-COMMAND_S: Final = 60.0
-"""A Docker command takes 0.1 to 0.7 s; on a busy machine some seconds."""
 UP_S: Final = 1200.0
 """Building the image takes minutes."""
 DOWN_S: Final = 120.0
-TAIL_LINES: Final = 15
 
 
 @dataclass(frozen=True)
@@ -59,58 +48,16 @@ of process clusters; `make up` uses 11443.
 """
 
 
-async def run(
-    argv: Sequence[str],
-    given: bytes = b"",
-    *,
-    timeout_s: float = COMMAND_S,
-    environment: Mapping[str, str] | None = None,
-) -> str:
-    """Run a command; returns its standard output.
-
-    It has its own session, so Ctrl-C does not reach it and the containers can be removed in order.
-
-    Raises:
-        DriverError: it cannot be started, fails, or takes too long.
-    """
-    shown = " ".join(argv[:4])
-    try:
-        process = await asyncio.create_subprocess_exec(
-            *argv,
-            env=environment,
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            start_new_session=True,
-        )
-    except OSError as error:
-        raise DriverError(f"{argv[0]} cannot be started: {error.strerror}") from error
-    try:
-        async with asyncio.timeout(timeout_s):
-            output, talk = await process.communicate(given)
-    except TimeoutError as error:
-        raise DriverError(f"`{shown}` did not finish within {timeout_s:g} s") from error
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
-    if process.returncode != 0:
-        lines = (output + talk).decode("utf-8", "replace").strip().splitlines()[-TAIL_LINES:]
-        raise DriverError(f"`{shown}` failed ({process.returncode}): " + " ⏎ ".join(lines))
-    return output.decode("utf-8", "replace")
-
-
 def why_no_stack() -> str | None:
     """Why there can be no containers here, without asking Docker; None if there can."""
     if not (DEPLOY / "docker-compose.yml").exists():
         return f"{DEPLOY} is not there: run it from a clone of the repository"
     if shutil.which("docker") is None:
-        return "Docker is not installed: on Debian, apt-get install docker.io docker-compose"
+        return NO_DOCKER
     return None
 
 
-class Stack:
+class Stack(Containers):
     """The containers of one run.
 
     Args:
@@ -132,12 +79,10 @@ class Stack:
         workers: tuple[int, ...] = (),
         place: Place = CHAOS_PLACE,
     ) -> None:
-        self.place = place
+        super().__init__(root, place.project, net=place.net, ports=place.ports)
         self._workers = workers or (1,) * len(SEATS)
-        self.root = root
         self._options = f"--shards {shards} --limit {limit} --grace {grace_s}"
         self._image = os.environ.get("QUORUMVAULT_IMAGE", IMAGE)
-        self._mesh = f"{place.project}_mesh"
         self._ours = False
 
     @property
@@ -149,27 +94,6 @@ class Stack:
         """The shares that a node gave."""
         return self.root / "witness" / f"node-{seat}" / WITNESS
 
-    def log(self, seat: int) -> Path:
-        """The log of a node, as of the last `take_logs`."""
-        return self.root / "logs" / f"node-{seat}.log"
-
-    def name(self, seat: int) -> str:
-        """The container's name."""
-        return f"{self.place.project}-node-{seat}"
-
-    def seat(self, name: str) -> int | None:
-        """The seat of a container; None if it is not a node."""
-        head, _, tail = name.rpartition("-")
-        return int(tail) if head == f"{self.place.project}-node" and tail.isdigit() else None
-
-    def address(self, seat: int) -> str:
-        """Its address for other nodes."""
-        return f"{self.place.net}.0.{10 + seat}"
-
-    def ready_url(self, seat: int) -> str:
-        """Its /readyz, from this machine."""
-        return f"http://127.0.0.1:{self.place.ports}{seat}090/readyz"
-
     async def refuse_if_taken(self) -> None:
         """Check that Docker works and no other run exists.
 
@@ -178,8 +102,7 @@ class Stack:
         """
         if reason := why_no_stack():
             raise DriverError(reason)
-        if await self._containers():
-            project = self.place.project
+        if await names_in(project := self.project):
             raise DriverError(
                 f"containers of the project {project} exist: another chaos run is active, or one "
                 f"was killed and left them; if so, `QUORUMVAULT_PROJECT={project} CONFIRM=yes "
@@ -209,20 +132,15 @@ class Stack:
         await run([str(DEPLOY / "down.sh")], timeout_s=DOWN_S, environment=environment)
         self._ours = False
 
-    async def _containers(self) -> list[str]:
-        label = f"label=com.docker.compose.project={self.place.project}"
-        argv = ["docker", "ps", "--all", "--filter", label, "--format", "{{.Names}}"]
-        return (await run(argv)).split()
-
     def _environment(self) -> dict[str, str]:
         """For the scripts in deploy/ (see stackctl/settings.py)."""
         return os.environ | {
-            "QUORUMVAULT_PROJECT": self.place.project,
-            "QUORUMVAULT_PORTS": self.place.ports,
-            "QUORUMVAULT_NET": self.place.net,
+            "QUORUMVAULT_PROJECT": self.project,
+            "QUORUMVAULT_PORTS": self.ports,
+            "QUORUMVAULT_NET": self.net,
             "QUORUMVAULT_RUN": str(self.root / "run"),
             "QUORUMVAULT_IMAGE": self._image,
-            "WAN": "none",  # otherwise there is a proxy between the sender and the packet filter
+            "WAN": "none",
             "MONITORING": "no",
             "GRAFANA": "no",
             "RENEW": "no",
@@ -256,52 +174,3 @@ class Stack:
         path = self.root / "override.yml"
         path.write_text(json.dumps({"services": services}, indent=1) + "\n")
         return path
-
-    async def inspect(self, seat: int, what: str) -> str:
-        """A field of the container, as a Docker template."""
-        argv = ["docker", "inspect", "--format", f"{{{{{what}}}}}", self.name(seat)]
-        return (await run(argv)).strip()
-
-    async def running(self, seat: int) -> bool:
-        """Whether its process exists, even if paused."""
-        return await self.inspect(seat, ".State.Running") == "true"
-
-    async def do(
-        self, command: str, seat: int, *options: str, timeout_s: float = COMMAND_S
-    ) -> None:
-        """Run `docker COMMAND [OPTIONS] CONTAINER`."""
-        await run(["docker", command, *options, self.name(seat)], timeout_s=timeout_s)
-
-    async def unplug(self, seat: int) -> None:
-        """Disconnect the container from the network of the nodes."""
-        await run(["docker", "network", "disconnect", self._mesh, self.name(seat)])
-
-    async def plug(self, seat: int) -> None:
-        """Connect it again, with the same address."""
-        address = self.address(seat)
-        await run(["docker", "network", "connect", "--ip", address, self._mesh, self.name(seat)])
-
-    async def move_tokens(self, seat: int, *, away: bool) -> None:
-        """Rename the token directory on its volume, even if the node is down."""
-        names = (TOKENS, TOKENS_AWAY) if away else (TOKENS_AWAY, TOKENS)
-        await run(
-            [
-                "docker", "run", "--rm", "--network", "none", "--read-only",
-                "--volumes-from", self.name(seat), "--entrypoint", "mv", self._image,
-                "--no-target-directory", *names,
-            ]
-        )  # fmt: skip
-
-    def take_logs(self) -> dict[int, Path]:
-        """Save the log of every node; returns the files. Blocks."""
-        self.log(0).parent.mkdir(exist_ok=True)
-        for seat in SEATS:
-            with self.log(seat).open("wb") as file:
-                argv = ["docker", "logs", self.name(seat)]
-                subprocess.run(argv, stdout=file, stderr=file, timeout=COMMAND_S, check=False)
-        return {seat: self.log(seat) for seat in SEATS}
-
-    def last_line(self, seat: int) -> str:
-        """The last line of the log. Blocks."""
-        lines = self.take_logs()[seat].read_text("utf-8", "replace").strip().splitlines()
-        return lines[-1] if lines else "(empty log)"

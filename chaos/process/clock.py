@@ -38,7 +38,7 @@ class WallClock:
     def __init__(self, library: Path, file: Path) -> None:
         file.write_bytes(bytes(_OFFSET.size))
         self.library = library
-        self._file = file
+        self.file = file
         with file.open("r+b") as opened:
             self._map = mmap.mmap(opened.fileno(), _OFFSET.size)
         self._moving: asyncio.Task[None] | None = None
@@ -47,7 +47,7 @@ class WallClock:
     @property
     def environment(self) -> Mapping[str, str]:
         """Variables for the node's environment, besides LD_PRELOAD."""
-        return {"QUORUMVAULT_CLOCK_FILE": str(self._file)}
+        return {"QUORUMVAULT_CLOCK_FILE": str(self.file)}
 
     def jump(self, ms: int) -> None:
         """Move the clock at once."""
@@ -58,12 +58,6 @@ class WallClock:
         self._stop_moving()
         if rate != 1.0:
             self._moving = asyncio.create_task(self._drift(rate))
-
-    async def strobe(self, ms: int, times: int, every_ms: int) -> None:
-        """Jump there and back `times` times; returns at the end."""
-        for number in range(2 * times):
-            self.jump(-ms if number % 2 else ms)
-            await asyncio.sleep(every_ms / 1000)
 
     def reset(self) -> None:
         """Restore the machine's time."""

@@ -5,19 +5,12 @@
  * in which the other side writes it (chaos/process/disk_shim.py) and `hits` tells there what was done.
  * Everything else passes untouched, and so does everything while no rule is set.
  */
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <errno.h>
-#include <fcntl.h>
+#include "node_library.h"
+
 #include <limits.h>
-#include <stdint.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <sys/uio.h>
-#include <time.h>
-#include <unistd.h>
 
 /* Keep in step with RULE in disk_shim.py. */
 struct rule {
@@ -33,15 +26,10 @@ static struct rule *rules;
 static char below[PATH_MAX];
 
 __attribute__((constructor)) static void load(void) {
-    const char *path = getenv("QUORUMVAULT_SHIM_RULES"), *root = getenv("QUORUMVAULT_SHIM_BELOW");
-    if (!path || !root || strlen(root) >= sizeof below) return;
-    int fd = open(path, O_RDWR | O_CLOEXEC);
-    if (fd < 0) return;
-    void *map = mmap(NULL, RULES * sizeof *rules, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-    close(fd);
-    if (map == MAP_FAILED) return;
+    const char *root = getenv("QUORUMVAULT_SHIM_BELOW");
+    if (!root || strlen(root) >= sizeof below) return;
     strcpy(below, root);
-    rules = map;
+    rules = map_shared("QUORUMVAULT_SHIM_RULES", RULES * sizeof *rules);
 }
 
 static int is_below(int fd) {
@@ -69,10 +57,9 @@ static int verdict(int which, int fd) {
            !__atomic_compare_exchange_n(&rule->left, &left, left - 1, 0, __ATOMIC_ACQ_REL,
                                         __ATOMIC_ACQUIRE))
         if (left == 0) return 0;
-    uint32_t delay_us = rule->delay_us, error = rule->error;
+    uint32_t error = rule->error;
     __atomic_add_fetch(&rule->hits, 1, __ATOMIC_ACQ_REL);
-    struct timespec rest = {delay_us / 1000000, (long)(delay_us % 1000000) * 1000};
-    while (delay_us && nanosleep(&rest, &rest) != 0 && errno == EINTR) continue;
+    wait_for(&rule->delay_us);
     return (int)error;
 }
 

@@ -69,7 +69,7 @@ class DiskShim:
     def __init__(self, library: Path, rules: Path, below: Path) -> None:
         rules.write_bytes(bytes(_SIZE))
         self._library = library
-        self._rules = rules
+        self.file = rules
         self._below = below
         with rules.open("r+b") as file:
             self._map = mmap.mmap(file.fileno(), _SIZE)
@@ -79,7 +79,7 @@ class DiskShim:
         """Variables for the process's environment."""
         return {
             "LD_PRELOAD": str(self._library),
-            "QUORUMVAULT_SHIM_RULES": str(self._rules),
+            "QUORUMVAULT_SHIM_RULES": str(self.file),
             "QUORUMVAULT_SHIM_BELOW": str(self._below.resolve()),
         }
 
@@ -95,9 +95,9 @@ class DiskShim:
         self._left(at, times)
 
     def heal(self) -> None:
-        """Remove all rules; a call that is being delayed still waits."""
-        for at in _AT.values():
-            self._left(at, 0)
+        """Remove all rules, and let the calls go on that are being delayed."""
+        for call in _AT:
+            self.set(call, times=0)
 
     def hits(self, call: Call) -> int:
         """How many calls a rule has affected."""

@@ -4,13 +4,14 @@ Its faults are real: signals, cut TCP proxies, full or old disks, power cuts, mi
 directories, moved wall clocks. Some of them need `chaos.process.equipment`. If a node
 ends by itself, the driver records it together with the fault that explains it, if there is one. The
 end of the fault or the healing starts it again, as an operator would.
+
+Faults wait for each other only if they act on the process or the disk of the same node.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import itertools
 import json
 import os
@@ -18,33 +19,42 @@ import shutil
 import signal
 import time
 from collections import defaultdict
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from chaos import faults as f
-from chaos.driver import Death, DriverError, FaultRefusedError, NotDoneError, refusals, tag
+from chaos.active_faults import ActiveFaults
+from chaos.driver import (
+    Death,
+    DriverError,
+    FaultRefusedError,
+    NotDoneError,
+    refuse_unless_supported,
+    tag,
+    unsupported,
+)
+from chaos.faults import EXIT_FATAL, Lasts, Need
 from chaos.operator_faults import Operator
 from chaos.process import equipment, replacement, slow_lookup
 from chaos.process.clock import ahead_s
 from chaos.process.disk_shim import DiskShimError
+from node.hardening import end_with_parent
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.verdict import Silent
 from quorumvault.admin.client import AdminClient
 from quorumvault.local.cluster import ClusterError, ProcessCluster
+from quorumvault.local.stray import StrayProcess
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
-    from msgspec import Struct
-
+    from chaos.active_faults import Injected
     from chaos.faults import Fault
-    from chaos.process.clock import WallClock
+    from cluster.membership.cluster_file import ClusterFile
     from quorumvault.local.cluster import Process, ProcessNode
     from quorumvault.local.wan import Wan
 
-EXIT_UNEXPECTED: Final = 1
-EXIT_CONFLICT: Final = 8
-EXIT_FATAL: Final = 70
 REFUSAL_S: Final = 60.0
 """How long a node may take to refuse a disk: it reads all of it first."""
 READY_S: Final = 1.0
@@ -57,12 +67,11 @@ STOP_S: Final = 30.0
 """A drain takes at most 10 s by default (drain_s); then the store must be closed."""
 SYNC_AGAIN_S: Final = 3.0
 REPLACE_AGAIN_S: Final = 3.0
-HMACS_PER_SHARE: Final = 6
 POLL_S: Final = 0.05
 
 
 class ProcessDriver:
-    """Five node processes; see `chaos.driver.Driver`.
+    """Five node processes; see `chaos.driver.CommandedDriver`.
 
     Args:
         root: an empty or new folder for all files.
@@ -92,26 +101,31 @@ class ProcessDriver:
         say: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._root = root
-        self._wan_profile = wan
+        self.wan = wan
         self._shards, self._limit, self._grace_s = shards, limit, grace_s
         self._workers = workers
-        self._kills = self._healings = 0
+        self._kills = 0
         self._say = say
         self._whole_nodes = whole_nodes
-        self.impossible: Mapping[str, str] = equipment.impossible(wan)
+        self.impossible: Mapping[str, str] = unsupported(equipment.unmet_needs(wan, root))
+        self.faults = ActiveFaults()
         wanted = set(map(tag, f.KINDS) if kinds is None else kinds)
         self._equipment = equipment.Equipment(root, wanted - set(self.impossible))
         self._disks = self._equipment.disks
         self._cluster: ProcessCluster | None = None
         self._replacements = 0
         """The number of replacements whose new node has no id yet."""
+        self._arriving: set[int] = set()
+        """New nodes that do not listen yet."""
         self._turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._excuses: dict[int, dict[int, str]] = defaultdict(dict)
+        """For each node's process."""
+        self._disk_turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """For each node's disk. A fault that needs both turns takes this one first."""
         self._lost: dict[int, str] = {}
         """Nodes that must be replaced, and why."""
         self._joining: set[int] = set()
         """Members that do not vote in every shard yet."""
-        self._operator = Operator(lambda: self.connection_file)
+        self._operator = Operator(lambda: self.connection_file, self.faults)
         self._killed: set[int] = set()
         """Ids of processes that the driver ended."""
         self._watches: dict[Process, asyncio.Task[None]] = {}
@@ -123,6 +137,13 @@ class ProcessDriver:
         if self._cluster is None:
             raise DriverError("the vault is not started yet")
         return self._cluster
+
+    @property
+    def cluster_file(self) -> ClusterFile:
+        """The vault's settings."""
+        if self.cluster.cluster_file is None:
+            raise DriverError("the vault is not created yet")
+        return self.cluster.cluster_file
 
     @property
     def nodes(self) -> tuple[int, ...]:
@@ -155,7 +176,7 @@ class ProcessDriver:
         try:
             self._cluster = await ProcessCluster.create(
                 self._root,
-                wan=self._wan_profile,
+                wan=self.wan,
                 shards=self._shards,
                 limit=self._limit,
                 grace_s=self._grace_s,
@@ -170,8 +191,9 @@ class ProcessDriver:
     async def start_on(self, cluster: ProcessCluster) -> None:
         """Take a vault whose nodes do not run, start them, and wait until all are ready."""
         self._cluster = cluster
+        cluster.before_exec = partial(end_with_parent, os.getpid())
         try:
-            if self._equipment.has(f.LookupSlow):
+            if Need.LOOKUP_LIBRARY in self._equipment.prepared:
                 self._wan.host = slow_lookup.HOST
                 cluster.write_configs()
             for node in cluster.nodes.values():
@@ -179,8 +201,14 @@ class ProcessDriver:
             for number in self.nodes:
                 await self._spawn(number)
             await cluster.until_ready(self.nodes)
+            for number in self.nodes:
+                self._confirm_libraries(number)
         except (ClusterError, DiskShimError, OSError) as error:
             raise DriverError(str(error)) from error
+
+    def _confirm_libraries(self, number: int) -> None:
+        """From now on, refuse the faults whose library this node has started without."""
+        self.impossible = {**unsupported(self._equipment.not_loaded(number)), **self.impossible}
 
     async def stop(self) -> None:
         """End every node, proxy and mount."""
@@ -193,8 +221,13 @@ class ProcessDriver:
             await _to_its_end(self._equipment.close)
 
     async def _spawn(self, number: int) -> None:
+        self._equipment.follow(self.faults, number)
         await self.cluster.spawn(number)
         self._watch_all()
+
+    async def until_listening(self, node: int) -> None:
+        """See `chaos.driver.CommandedDriver.until_listening`."""
+        await self.cluster.until_listening(node)
 
     async def notice_changes(self) -> None:
         """Take over the nodes that somebody else has started."""
@@ -204,14 +237,18 @@ class ProcessDriver:
     def _watch_all(self) -> None:
         for node in self.cluster.nodes.values():
             if node.process is not None and node.process not in self._watches:
+                if isinstance(node.process, StrayProcess):
+                    self.faults.node_starts(node.id)
+                    self._equipment.follow(self.faults, node.id)
                 self._watches[node.process] = asyncio.create_task(self._watch(node, node.process))
 
     async def _watch(self, node: ProcessNode, process: Process) -> None:
         """Record the end of a process, unless the driver ended it."""
+        started_ns = time.monotonic_ns()
         code = await process.wait()
         if process.pid in self._killed:
             return
-        excuse, now = self._excuses[node.id].get(code, ""), time.monotonic_ns()
+        excuse, now = self.faults.excuse(node.id, code, started_ns), time.monotonic_ns()
         self._deaths.append(
             Death(now, node.id, code, await asyncio.to_thread(node.last_line), excuse)
         )
@@ -237,17 +274,19 @@ class ProcessDriver:
         self.cluster.write_connection()
         return f"SIGKILL of worker {index}"
 
-    async def _drain(self, number: int) -> str:
+    async def _drain(self, fault: f.Stop) -> str:
         """Send SIGTERM, and wait until the node has drained and ended.
 
         Raises:
             DriverError: it did not end in time, or not with 0.
         """
-        node = self.cluster.nodes[number]
-        if not node.running or node.process is None:
+        number = fault.node
+        if not self.cluster.nodes[number].running:
+            self.faults.add(fault)
             return "it was down already"
         began = time.monotonic()
         starting = not await self._is_ready(number)
+        self.faults.add(fault)
         self._mark_killed(number)
         self.cluster.signal(number, signal.SIGTERM)
         self.cluster.resume(number)
@@ -292,7 +331,7 @@ class ProcessDriver:
         if disk.exchanged:
             await asyncio.to_thread(disk.restore_original)
             note = "started with its current disk"
-        self._excuses[number].clear()
+        self.faults.node_starts(number)
         await self._spawn(number)
         return note
 
@@ -323,135 +362,191 @@ class ProcessDriver:
             return True
         return False
 
-    def require(self, kind: type[Struct]) -> None:
-        """Raise FaultRefusedError unless this vault can take such a fault."""
-        for refusal in refusals(self, [tag(kind)]):
-            raise FaultRefusedError(refusal)
-        if not self._equipment.has(kind):
+    def require(self, fault: Fault) -> None:
+        """See `chaos.driver.CommandedDriver.require`."""
+        self._require_equipment(fault)
+        if isinstance(fault, f.Replace):
+            down = {node.id for node in self.cluster.nodes.values() if not node.running}
+            if not self.faults.leaves_quorum(self.nodes, {fault.node, *down}):
+                raise FaultRefusedError(
+                    "a replacement needs three other nodes: end some faults first"
+                )
+
+    def _require_equipment(self, fault: Fault) -> None:
+        refuse_unless_supported(self, fault)
+        if fault.needs & equipment.PREPARATIONS not in self._equipment.prepared:
             raise FaultRefusedError(
-                f"the nodes were not prepared for {tag(kind)}: start the demo with --faults "
-                f"{tag(kind)}, or LocalVault with faults=[{tag(kind)!r}]"
+                f"the nodes were not prepared for {f.kind(fault)}: start the demo with --faults "
+                f"{f.kind(fault)}, or LocalVault with faults=[{f.kind(fault)!r}]"
             )
 
     async def apply(self, fault: Fault) -> str:
         """See `chaos.driver.Driver.apply`."""
-        kind = tag(type(fault))
-        self.require(type(fault))
+        self._require_equipment(fault)
         try:
-            if isinstance(fault, f.Heal):
-                return await self._heal_all()
-            if isinstance(fault, f.Cut | f.Partition | f.SlowWire):
-                return self._wire(fault)
-            number = fault.node  # type: ignore[union-attr]  # BadWire is refused above
-            while number > max(self.nodes) and self._replacements:  # noqa: ASYNC110 - rare
-                await asyncio.sleep(POLL_S)
-            async with self._turns[number]:
-                if number not in self.cluster.nodes:
-                    raise DriverError(f"{kind}: there is no node {number} (any more)")
-                return await self._to_one(fault)
+            if (number := f.node_of(fault)) is not None:
+                await self._until_it_can_take(fault, number)
+            return await self._apply(fault)
         except (ClusterError, OSError) as error:
-            raise DriverError(f"{kind}: {error}") from error
+            raise DriverError(f"{f.kind(fault)}: {error}") from error
 
-    async def _to_one(self, fault: Fault) -> str:  # noqa: C901, PLR0912 - one case per kind
+    async def _until_it_can_take(self, fault: Fault, number: int) -> None:
+        """A fault for a new node waits until that listens."""
+        while number in self._arriving or (number > max(self.nodes) and self._replacements):  # noqa: ASYNC110 - rare
+            await asyncio.sleep(POLL_S)
+        node = self._member(fault, number)
+        is_adopted = isinstance(node.process, StrayProcess) and node.running
+        if is_adopted and fault.needs & equipment.LIBRARIES and not fault.is_neutral:
+            if not node.is_paused:
+                await self.cluster.until_listening(number)
+            if reason := unsupported(self._equipment.not_loaded(number)).get(f.kind(fault)):
+                raise FaultRefusedError(reason)
+
+    def _member(self, fault: Fault, number: int) -> ProcessNode:
+        if number not in self.cluster.nodes:
+            raise DriverError(f"{f.kind(fault)}: there is no node {number} (any more)")
+        return self.cluster.nodes[number]
+
+    async def _apply(self, fault: Fault) -> str:  # noqa: C901, PLR0912 - one case per kind
         match fault:
-            case f.Kill(node):
-                return await self._kill_a_worker(node)
-            case f.PowerCut(node):
-                await self._kill(node)
-                await _to_its_end(self._disks[node].cut_power)
-                return "SIGKILL, and the unsynced data is discarded"
-            case f.Start(node):
-                return await self._start_node(node)
-            case f.Stop(node):
-                return await self._drain(node)
-            case f.RestartLoop(node, times, every_ms):
-                done = 0
-                for done in self._rounds(times):  # noqa: B007 - the result needs it
-                    await self._kill(node)
-                    await self._start_node(node)
-                    await asyncio.sleep(every_ms / 1000)
-                return f"killed and started {done} times"
-            case f.Pause(node):
-                self.cluster.pause(node)
-                return "SIGSTOP"
-            case f.Resume(node):
-                self.cluster.resume(node)
-                return "SIGCONT"
-            case f.Flap(node, times, every_ms):
-                return await self._flap(node, times, every_ms)
+            case f.Heal():
+                return await self._heal_all(fault)
+            case f.Cut() | f.Partition() | f.SlowWire() | f.LinkSlow():
+                return await self._to_links(fault)
+            case f.Flap():
+                return await self.faults.flap(fault, self._set_links)
             case f.ResetLinks(node):
-                return f"{self._wan.reset(node)} connections reset"
-            case f.DiskSlow() | f.HsmSlow() | f.LinkSlow() | f.LookupSlow():
+                with self.faults.playing(fault):
+                    return f"{self._wan.reset(node)} connections reset"
+            case f.DiskSlow() | f.HsmSlow() | f.LookupSlow():
                 return self._slow_down(fault)
-            case f.DiskFull(node):
-                self._excuses[node][EXIT_FATAL] = tag(f.DiskFull)
-                size = await asyncio.to_thread(self._disks[node].fill)
-                return f"filled with {size >> 20} MiB"
-            case f.DiskFreed(node):
-                await asyncio.to_thread(self._disks[node].free)
-                if self.cluster.nodes[node].running:
-                    self._excuses[node].clear()
-                    return "space freed, the process was still running"
-                return f"space freed, {await self._start_node(node)}"
-            case f.DiskFails(node):
-                return await self._disk_fails(node)
-            case f.DiskCopied(node):
-                return await self._copy_disk(node)
-            case f.DiskRestored(node):
-                return await self._old_disk(node)
-            case f.ByteFlipped(node, where):
-                return await self._flip(node, where)
-            case f.HsmGone(node):
-                tokens = self.cluster.nodes[node].token_dir
-                tokens.rename(tokens.with_name("tokens-away"))
-                return "token directory removed"
-            case f.HsmBack(node):
-                self._hsm_back(node)
-                return "token directory restored"
-            case f.Replace(node):
-                return await self._replace(node)
+            case f.ClockJump() | f.ClockDrift() | f.ClockStrobe():
+                return await self._to_clock(fault)
+            case f.HsmGone() | f.HsmBack():
+                return self._to_token(fault)
             case f.Drain() | f.Undrain() | f.Transfer():
                 return await self._operator.do(fault)
-            case f.ClockJump(node, ms):
-                self._equipment.clocks[node].jump(ms)
-            case f.ClockDrift(node, rate):
-                self._equipment.clocks[node].drift(rate)
-            case f.ClockStrobe(node, ms, times, every_ms):
-                await self._strobe(self._equipment.clocks[node], ms, times, every_ms)
+            case f.RestartLoop(node):
+                restart = partial(self._restart, fault)
+                return await self.faults.restart_loop(fault, self._turns[node], restart)
+            case f.Kill() | f.Start() | f.Stop() | f.Pause() | f.Resume() | f.DiskFails():
+                async with self._turns[fault.node]:
+                    return await self._to_process(fault)
+            case f.DiskFull() | f.DiskFreed():
+                async with self._disk_turns[fault.node]:
+                    return await self._to_space(fault)
+            case f.PowerCut() | f.DiskCopied() | f.DiskRestored() | f.ByteFlipped() | f.Replace():
+                async with self._disk_turns[fault.node], self._turns[fault.node]:
+                    return await self._to_disk(fault)
             case _:
-                raise FaultRefusedError(f"driver {self.name!r} cannot inject {tag(type(fault))}")
-        return await self._clock_seen(node)
+                raise FaultRefusedError(f"driver {self.name!r} cannot inject {f.kind(fault)}")
 
-    def _rounds(self, times: int) -> Iterator[int]:
-        """Count the rounds of a repeating fault, until they are over or the vault is healed."""
-        healings = self._healings
-        return itertools.takewhile(lambda _: self._healings == healings, range(1, times + 1))
-
-    async def _strobe(self, clock: WallClock, ms: int, times: int, every_ms: int) -> None:
-        healings = self._healings
-        for _ in self._rounds(times):
-            await clock.strobe(ms, 1, every_ms)
-        if self._healings != healings:  # The last jump back may have come after the healing.
-            clock.reset()
-
-    def _slow_down(self, fault: f.DiskSlow | f.HsmSlow | f.LinkSlow | f.LookupSlow) -> str:
+    async def _to_process(
+        self, fault: f.Kill | f.Start | f.Stop | f.Pause | f.Resume | f.DiskFails
+    ) -> str:
+        node = self._member(fault, fault.node)
         match fault:
-            case f.DiskSlow(node, ms):
-                self._equipment.shims[node].set("sync", delay_s=ms / 1000)
+            case f.Kill():
+                seen = await self._kill_a_worker(node.id)
+            case f.Start():
+                seen = await self._start_node(node.id)
+            case f.Stop():
+                return await self._drain(fault)
+            case f.Pause():
+                try:
+                    await self.cluster.until_paused(node.id)
+                except ClusterError as error:
+                    raise NotDoneError(str(error)) from error
+                seen = "SIGSTOP"
+            case f.Resume():
+                self.cluster.resume(node.id)
+                seen = "SIGCONT"
+            case f.DiskFails():
+                return await self._disk_fails(fault)
+        self.faults.add(fault)
+        return seen
+
+    async def _restart(self, fault: f.RestartLoop) -> None:
+        await self._kill(self._member(fault, fault.node).id)
+        await self._start_node(fault.node)
+
+    async def _to_space(self, fault: f.DiskFull | f.DiskFreed) -> str:
+        node = self._member(fault, fault.node)
+        if isinstance(fault, f.DiskFull):
+            full = self.faults.add(fault)  # The node may exit before the last byte is written.
+            size = await asyncio.to_thread(self._disks[node.id].fill)
+            full.took_effect()
+            return f"filled with {size >> 20} MiB"
+        await asyncio.to_thread(self._disks[node.id].free)
+        self.faults.add(fault)
+        async with self._turns[node.id]:
+            if node.running:
+                return "space freed, the process was still running"
+            return f"space freed, {await self._start_node(node.id)}"
+
+    async def _to_disk(
+        self, fault: f.PowerCut | f.DiskCopied | f.DiskRestored | f.ByteFlipped | f.Replace
+    ) -> str:
+        node = self._member(fault, fault.node).id
+        match fault:
+            case f.PowerCut():
+                await self._kill(node)
+                self.faults.add(fault)
+                await _to_its_end(self._disks[node].cut_power)
+                return "SIGKILL, and the unsynced data is discarded"
+            case f.DiskCopied():
+                await self._copy_disk(node)
+                self.faults.add(fault)
+                return "copied"
+            case f.DiskRestored():
+                return await self._old_disk(fault)
+            case f.ByteFlipped(_, where):
+                await self._kill(node)
+                self.faults.node_starts(node)
+                flipped = self.faults.add(fault)
+                what = await asyncio.to_thread(self._disks[node].flip, where)
+                return f"{what}; {await self._start_on_changed_disk(node, flipped)}"
+            case f.Replace():
+                with self.faults.playing(fault):
+                    return await self._replace(node)
+
+    def _slow_down(self, fault: f.DiskSlow | f.HsmSlow | f.LookupSlow) -> str:
+        self.faults.add(fault)
+        self._equipment.follow(self.faults, fault.node)
+        match fault:
+            case f.DiskSlow(_, ms):
                 return f"each sync takes {ms} ms longer"
-            case f.HsmSlow(node, ms):
-                self._equipment.hsms[node].set(ms / HMACS_PER_SHARE / 1000)
-                return f"each HMAC takes {ms / HMACS_PER_SHARE:.0f} ms longer"
-            case f.LinkSlow(node, ms):
-                self._wan.slow_node(node, ms)
-                return f"at least {ms} ms one way"
-            case f.LookupSlow(node, ms):
-                self._equipment.lookups[node].set(ms)
+            case f.HsmSlow(_, ms):
+                return f"each HMAC takes {ms / equipment.HMACS_PER_SHARE:.0f} ms longer"
+            case f.LookupSlow(_, ms):
                 return f"each lookup takes {ms} ms longer"
 
-    async def _clock_seen(self, node: int) -> str:
-        ahead = await ahead_s(self.cluster.nodes[node].entry.ops)
+    async def _to_clock(self, fault: f.ClockJump | f.ClockDrift | f.ClockStrobe) -> str:
+        clock = self._equipment.clocks[fault.node]
+        match fault:
+            case f.ClockJump(_, ms):
+                clock.jump(ms)
+                self.faults.add(fault)
+            case f.ClockDrift(_, rate):
+                clock.drift(rate)
+                self.faults.add(fault)
+            case f.ClockStrobe(_, ms, times, every_ms):
+                with self.faults.playing(fault) as strobe:
+                    for step_ms in (ms, -ms) * times:
+                        clock.jump(step_ms)
+                        if not await strobe.outlasts(every_ms):
+                            break  # Healing has set the clock right.
+        ahead = await ahead_s(self._member(fault, fault.node).entry.ops)
         return "it did not answer" if ahead is None else f"the node's clock is {ahead:+z.0f} s off"
+
+    def _to_token(self, fault: f.HsmGone | f.HsmBack) -> str:
+        if isinstance(fault, f.HsmGone):
+            tokens = self.cluster.nodes[fault.node].token_dir
+            tokens.rename(tokens.with_name("tokens-away"))
+        else:
+            self._hsm_back(fault.node)
+        self.faults.add(fault)
+        return f"token directory {'removed' if isinstance(fault, f.HsmGone) else 'restored'}"
 
     def _hsm_back(self, number: int) -> None:
         tokens = self.cluster.nodes[number].token_dir
@@ -465,49 +560,49 @@ class ProcessDriver:
             raise DriverError("there is no simulated WAN")
         return self.cluster.wan
 
-    def _wire(self, fault: f.Cut | f.Partition | f.SlowWire) -> str:
+    async def _set_links(self) -> None:
+        """Give every link the state that follows from all faults in force."""
+        if self.cluster.wan is not None:
+            wires = [(each.low_ms, each.high_ms) for each in self.faults.of_kind(f.SlowWire)]
+            least_ms: dict[int, float] = {x.node: x.ms for x in self.faults.of_kind(f.LinkSlow)}
+            self._wan.set_cuts(self.faults.cuts(self.nodes))
+            self._wan.set_delays(wires[-1] if wires else None, least_ms)
+
+    async def _to_links(self, fault: f.Cut | f.Partition | f.SlowWire | f.LinkSlow) -> str:
+        self.faults.add(fault)
+        await self._set_links()
         match fault:
-            case f.Cut(sender, receiver):
-                self._wan.cut(sender, receiver)
+            case f.Cut():
                 return "blocked"
-            case f.Partition(sides):
-                cut, groups = 0, f.placed(sides, self.cluster.nodes)
-                for one, other in self._wan.proxies:
-                    if any(one in side and other in side for side in groups):
-                        self._wan.open(one, other)
-                    else:
-                        self._wan.cut(one, other)
-                        cut += 1
+            case f.Partition():
+                cut = len(self.faults.cuts(self.nodes))
                 return f"{cut} of {len(self._wan.proxies)} directions cut"
             case f.SlowWire(low_ms, high_ms):
-                self._wan.slow(low_ms, high_ms)
                 return f"{low_ms} to {high_ms} ms one way"
+            case f.LinkSlow(_, ms):
+                return f"at least {ms} ms one way"
 
-    async def _flap(self, node: int, times: int, every_ms: int) -> str:
-        done = 0
-        for done in self._rounds(times):  # noqa: B007 - the result needs it
-            were_open = [pair for pair in self._wan.proxies if not self._wan.is_cut(*pair)]
-            self._wan.isolate(node)
-            await asyncio.sleep(every_ms / 1000)
-            for pair in were_open:
-                if node in pair:
-                    self._wan.open(*pair)
-            await asyncio.sleep(every_ms / 1000)
-        return f"disconnected {done} times"
-
-    async def _disk_fails(self, node: int) -> str:
+    async def _disk_fails(self, fault: f.DiskFails) -> str:
         """Let the next sync fail; the process must end."""
-        if not self.cluster.nodes[node].running:
-            raise NotDoneError(f"node {node} is not running, so it syncs nothing")
-        self._excuses[node][EXIT_FATAL] = tag(f.DiskFails)
-        self._equipment.shims[node].set("sync", error=errno.EIO, times=1)
-        code = await self._ended(node, DEATH_S)
-        self._equipment.shims[node].heal()
+        node, shim = self.cluster.nodes[fault.node], self._equipment.shims[fault.node]
+        if not node.running or node.is_paused:
+            raise NotDoneError(f"node {node.id} is not running, so it syncs nothing")
+        hits, deadline = shim.hits("sync"), time.monotonic() + DEATH_S
+        failing = self.faults.add(fault)
+        self._equipment.follow(self.faults, node.id)
+        code = None
+        while code is None and time.monotonic() < deadline:
+            if not failing.is_in_force and shim.hits("sync") == hits:
+                raise NotDoneError(f"the vault was healed before node {node.id} synced")
+            code = await self._ended(node.id, POLL_S)
         if code is None:
-            raise NotDoneError(f"node {node} has not synced for {DEATH_S:g} s: it needs a load")
+            failing.end()
+            self._equipment.follow(self.faults, node.id)
+            raise NotDoneError(f"node {node.id} has not synced for {DEATH_S:g} s: it needs a load")
+        failing.took_effect()
         return f"the process exited with code {code}"
 
-    async def _copy_disk(self, node: int) -> str:
+    async def _copy_disk(self, node: int) -> None:
         """Copy the disk while the process is paused, like a volume snapshot."""
         was_paused = self.cluster.nodes[node].is_paused
         try:
@@ -517,37 +612,28 @@ class ProcessDriver:
         finally:
             if not was_paused:
                 self.cluster.resume(node)
-        return "copied"
 
-    async def _old_disk(self, node: int) -> str:
-        disk = self._disks[node]
+    async def _old_disk(self, fault: f.DiskRestored) -> str:
+        node, disk = fault.node, self._disks[fault.node]
         if not disk.has_copy:
             raise DriverError(f"the disk of node {node} has not been copied")
-        with contextlib.suppress(
-            ClusterError
-        ):  # The start must be complete; otherwise the copy has no incarnation of its own.
+        # The start must be complete; otherwise the copy has no incarnation of its own.
+        with contextlib.suppress(ClusterError):
             await self.cluster.until_ready([node], REFUSAL_S, CLIENT_CHECKS)
         await self._kill(node)
+        self.faults.node_starts(node)
+        restored = self.faults.add(fault)
         await asyncio.to_thread(disk.use_copy)
-        codes = (EXIT_CONFLICT, EXIT_FATAL)
-        return await self._start_on_changed_disk(node, dict.fromkeys(codes, tag(f.DiskRestored)))
+        return await self._start_on_changed_disk(node, restored)
 
-    async def _flip(self, node: int, where: float) -> str:
-        await self._kill(node)
-        what = await asyncio.to_thread(self._disks[node].flip, where)
-        codes = (EXIT_UNEXPECTED, EXIT_CONFLICT, EXIT_FATAL)
-        return f"{what}; " + await self._start_on_changed_disk(
-            node, dict.fromkeys(codes, tag(f.ByteFlipped))
-        )
-
-    async def _start_on_changed_disk(self, node: int, excuses: Mapping[int, str]) -> str:
+    async def _start_on_changed_disk(self, node: int, change: Injected) -> str:
         """Start a node on a changed disk; it must refuse it, unless the change has no effect."""
-        self._excuses[node] |= excuses
         await self._spawn(node)
         ready = asyncio.create_task(self.cluster.until_ready([node], REFUSAL_S, CLIENT_CHECKS))
         code = await self._ended_or_ready(node, ready)
         if code is None:
             # The changed byte may still be read later, which then ends the node.
+            change.end()
             await asyncio.to_thread(self._disks[node].discard_original)
             return "the node started and is ready"
         if code == EXIT_FATAL:
@@ -579,15 +665,22 @@ class ProcessDriver:
             new = await self._write_cluster_file(old)
         finally:
             self._replacements -= 1
-        async with self._turns[new]:  # A fault for the new node waits until that runs.
-            node = replacement.add_member(cluster, old, new)
-            del self._lost[old]
-            self._joining.discard(old)
-            self._joining.add(new)
-            await replacement.provision(cluster, node)
-            await _to_its_end(self._equipment.prepare, node)
-            await self._spawn(new)
-            await cluster.until_listening(new)
+        self._arriving.add(new)
+        try:
+            async with self._turns[new]:
+                node = replacement.add_member(cluster, old, new)
+                self.faults.end_of_node(old, Lasts.UNTIL_START, Lasts.UNTIL_ENDED)
+                await self._set_links()
+                del self._lost[old]
+                self._joining.discard(old)
+                self._joining.add(new)
+                await replacement.provision(cluster, node)
+                await _to_its_end(self._equipment.prepare, node)
+                await self._spawn(new)
+                await cluster.until_listening(new)
+                self._confirm_libraries(new)
+        finally:
+            self._arriving.discard(new)
         await replacement.until_voter(cluster, old, REPLACE_S)
         return f"node {new} has the seat after {time.monotonic() - began:.1f} s"
 
@@ -608,11 +701,7 @@ class ProcessDriver:
     def _behind(self) -> bool:
         files = [node.cluster_file for node in self.cluster.nodes.values() if node.running]
         revisions = [json.loads(file.read_bytes())["revision"] for file in files]
-        cluster_file = self.cluster.cluster_file
-        return (
-            cluster_file is not None
-            and min(revisions, default=cluster_file.revision) < cluster_file.revision
-        )
+        return any(each < self.cluster_file.revision for each in revisions)
 
     def _delete_files(self, number: int) -> None:
         node = self.cluster.nodes[number]
@@ -633,12 +722,10 @@ class ProcessDriver:
                     raise
             await asyncio.sleep(REPLACE_AGAIN_S)
 
-    async def _heal_all(self) -> str:
+    async def _heal_all(self, fault: f.Heal) -> str:
         """End every fault and start all nodes, without waiting until they are ready."""
-        self._healings += 1
-        if self.cluster.wan is not None:
-            self.cluster.wan.heal()
-            self.cluster.wan.usual()
+        self.faults.add(fault)
+        await self._set_links()
         self._equipment.reset()
         members = self.nodes
         # One node's turn may last until the others are healed, as during its replacement.
@@ -649,34 +736,30 @@ class ProcessDriver:
 
     async def _heal_node(self, number: int) -> bool:
         """Returns whether the node was started."""
-        async with self._turns[number]:
+        async with self._disk_turns[number], self._turns[number]:
             if number not in self.cluster.nodes or number in self._lost:
                 return False
+            # A fault may have waited for its turn since before the healing.
+            self.faults.end_of_node(number, Lasts.UNTIL_START, Lasts.UNTIL_EXIT)
             self._hsm_back(number)
             self.cluster.resume(number)
             await asyncio.to_thread(self._disks[number].free)
             if not self.cluster.nodes[number].running:
                 await self._start_node(number)
                 return True
-            # A changed byte stays on the disk, but no other fault explains a later exit.
-            excuses = self._excuses[number].items()
-            self._excuses[number] = {
-                code: why for code, why in excuses if why == tag(f.ByteFlipped)
-            }
             await self._operator.undrain(number)
             return False
 
     async def heal(self, timeout_s: float) -> None:
         """See `chaos.driver.Driver.heal`."""
         try:
-            await self._heal_all()
+            await self._heal_all(f.Heal())
             for number in list(self._lost):
                 self._say(f"  Replacing node {number}: {self._lost[number]}")
                 await self._replace(number)
             await self._sync_cluster_files(timeout_s)
             await self.cluster.until_ready(self.nodes, timeout_s)
-            cluster_file = self.cluster.cluster_file
-            for old in [] if cluster_file is None else replacement.still_joining(cluster_file):
+            for old in replacement.still_joining(self.cluster_file):
                 await replacement.until_voter(self.cluster, old, timeout_s)
         except (ClusterError, OSError) as error:
             raise DriverError(str(error)) from error

@@ -1,56 +1,49 @@
-"""What some faults need before a node starts: a file system of its own, or a preloaded library."""
+"""What some faults need before a node starts: a file system of its own, or a library."""
 
 from __future__ import annotations
 
-import shutil
+import errno
+import os
 from typing import TYPE_CHECKING, Final
 
 from chaos import faults as f
 from chaos.driver import tag
+from chaos.faults import Need
 from chaos.process import slow_lookup
 from chaos.process.clock import SOURCE as CLOCK_SOURCE
 from chaos.process.clock import WallClock
 from chaos.process.disk import NodeDisk, why_no_mount, why_no_power_cut
 from chaos.process.disk_shim import DiskShim, build
+from chaos.process.node_library import ANOTHER_FOLDER, is_loaded, why_no_library
 from chaos.process.slow_hsm import SlowHsm
 
 if TYPE_CHECKING:
     from collections.abc import Collection
     from pathlib import Path
 
-    from msgspec import Struct
-
+    from chaos.active_faults import ActiveFaults
     from quorumvault.local.cluster import ProcessNode
 
-NEEDS_MOUNT: Final = (f.DiskFull, f.DiskFreed)
-NEEDS_SHIM: Final = (f.DiskFails, f.DiskSlow)
-NEEDS_CLOCK: Final = (f.ClockJump, f.ClockDrift, f.ClockStrobe)
-NEEDS_COMPILER: Final = (*NEEDS_CLOCK, *NEEDS_SHIM, f.HsmSlow, f.LookupSlow)
-NEEDS_WAN: Final = (f.Cut, f.Partition, f.Flap, f.ResetLinks, f.SlowWire, f.LinkSlow, f.LookupSlow)
-GROUPS: Final = (NEEDS_MOUNT, NEEDS_SHIM, NEEDS_CLOCK, (f.PowerCut,), (f.HsmSlow,), (f.LookupSlow,))
-"""The faults of one group need the same preparation."""
-NEVER: Final[dict[type[Struct], str]] = {
-    f.BadWire: "TCP does not lose, duplicate or reorder data; use the simulator",
-    f.TornWrite: "a process cannot write half a sector; use the simulator",
-    f.Unplug: "a process has no network interface; use the driver 'docker'",
-    f.Plug: "a process has no network interface; use the driver 'docker'",
+LIBRARIES: Final = Need.DISK_LIBRARY | Need.CLOCK_LIBRARY | Need.HSM_LIBRARY | Need.LOOKUP_LIBRARY
+PREPARATIONS: Final = LIBRARIES | Need.SMALL_DISK | Need.LOOP_DISK
+NEVER: Final = {
+    Need.MESSAGES: "TCP does not lose, duplicate or reorder data; use the simulator",
+    Need.SECTORS: "a process cannot write half a sector; use the simulator",
+    Need.INTERFACE: "a process has no network interface; use the driver 'docker'",
 }
+NO_WAN: Final = "there is no simulated WAN (--wan none); choose another one, such as lan"
+HMACS_PER_SHARE: Final = 6
 
 
-def impossible(wan: str) -> dict[str, str]:
-    """The faults that this machine or this WAN cannot do, and why."""
-    found = {tag(kind): reason for kind, reason in NEVER.items()}
-    if no_mount := why_no_mount():
-        found |= {tag(kind): no_mount for kind in NEEDS_MOUNT}
-    if no_power_cut := why_no_power_cut():
-        found[tag(f.PowerCut)] = no_power_cut
-    if wan == "none":
-        reason = "there is no simulated WAN (--wan none); choose another one, such as lan"
-        found |= {tag(kind): reason for kind in NEEDS_WAN}
-    if shutil.which("cc") is None and shutil.which("gcc") is None:
-        reason = "a C compiler is needed; on Debian, run apt-get install gcc libc6-dev"
-        found |= {tag(kind): reason for kind in NEEDS_COMPILER}
-    return found
+def unmet_needs(wan: str, folder: Path) -> dict[Need, str]:
+    """The needs that this machine, this WAN or a vault in this folder cannot meet, and why."""
+    reasons = {
+        LIBRARIES: why_no_library(folder),
+        Need.CUTS | Need.DELAYS: NO_WAN if wan == "none" else None,
+        Need.SMALL_DISK: why_no_mount(),
+        Need.LOOP_DISK: why_no_power_cut(),
+    }
+    return NEVER | {need: reason for need, reason in reasons.items() if reason}
 
 
 class Equipment:
@@ -58,55 +51,87 @@ class Equipment:
 
     def __init__(self, root: Path, kinds: Collection[str]) -> None:
         self._root = root
-        self._kinds = kinds
+        self.prepared = Need.NOTHING
+        for kind in f.KINDS:
+            if tag(kind) in kinds:
+                self.prepared |= kind.needs & PREPARATIONS
         self.disks: dict[int, NodeDisk] = {}
         self.clocks: dict[int, WallClock] = {}
         self.shims: dict[int, DiskShim] = {}
         self.lookups: dict[int, slow_lookup.SlowLookup] = {}
         self.hsms: dict[int, SlowHsm] = {}
 
-    def has(self, kind: type[Struct]) -> bool:
-        """Whether the nodes get all that this kind of fault needs."""
-        groups = (group for group in GROUPS if kind in group)
-        return all(any(tag(each) in self._kinds for each in group) for group in groups)
-
     def prepare(self, node: ProcessNode) -> None:
         """Equip a node that is not started yet; raises OSError, DiskShimError."""
         disk = self.disks[node.id] = NodeDisk(node.data_dir, node.folder / "aside")
-        if self.has(f.DiskFull) or self.has(f.PowerCut):
-            disk.mount_with_token(node.token_dir, for_power_cuts=self.has(f.PowerCut))
+        if self.prepared & (Need.SMALL_DISK | Need.LOOP_DISK):
+            disk.mount_with_token(node.token_dir, for_power_cuts=Need.LOOP_DISK in self.prepared)
         added: dict[str, str] = {}
         preload: list[Path] = []
-        if self.has(f.HsmSlow):
+        if Need.HSM_LIBRARY in self.prepared:
             hsm = self.hsms[node.id] = SlowHsm(self._root / f"hsm-delay-{node.id}")
             added |= hsm.environment
-        if self.has(f.DiskFails):
+        if Need.DISK_LIBRARY in self.prepared:
             node.data_dir.mkdir(mode=0o700, exist_ok=True)
             preload.append(build(self._root))
             # Only the store fails. The audit trail survives an error, and could use ours up.
             shim = DiskShim(preload[-1], node.folder / "disk.rules", node.data_dir / "store")
             self.shims[node.id] = shim
             added |= shim.environment
-        if self.has(f.ClockJump):
+        if Need.CLOCK_LIBRARY in self.prepared:
             preload.append(build(self._root, CLOCK_SOURCE))
             clock = self.clocks[node.id] = WallClock(preload[-1], node.folder / "wall-clock")
             added |= clock.environment
-        if self.has(f.LookupSlow):
+        if Need.LOOKUP_LIBRARY in self.prepared:
             preload.append(build(self._root, slow_lookup.SOURCE))
-            lookup = self.lookups[node.id] = slow_lookup.SlowLookup(node.folder / "lookup-ms")
+            lookup = self.lookups[node.id] = slow_lookup.SlowLookup(node.folder / "lookup-delay")
             added |= lookup.environment
         if preload:
-            added["LD_PRELOAD"] = ":".join(map(str, preload))
+            # The loader splits LD_PRELOAD at spaces, but not LD_LIBRARY_PATH.
+            folders = filter(None, (str(self._root), os.environ.get("LD_LIBRARY_PATH")))
+            added["LD_LIBRARY_PATH"] = ":".join(folders)
+            added["LD_PRELOAD"] = ":".join(each.name for each in preload)
         node.environment |= added
+
+    def not_loaded(self, node: int) -> dict[Need, str]:
+        """The libraries that a node should have loaded by the time it listens, but has not."""
+        parts = {
+            Need.DISK_LIBRARY: self.shims.get(node),
+            Need.CLOCK_LIBRARY: self.clocks.get(node),
+            Need.LOOKUP_LIBRARY: self.lookups.get(node),
+            Need.HSM_LIBRARY: self.hsms.get(node),
+        }
+        reason = (
+            f"node {node} has not loaded the library for this fault from {self._root}. If that "
+            f"path has a ':' or a ';', {ANOTHER_FOLDER}. If you started the node by hand, use the "
+            "command in the connection file's `restart`"
+        )
+        return {need: reason for need, part in parts.items() if part and not is_loaded(part.file)}
+
+    def follow(self, faults: ActiveFaults, node: int) -> None:
+        """Give a node's libraries the delays and errors of its faults in force."""
+
+        def delay_s(kind: type[f.DiskSlow | f.HsmSlow | f.LookupSlow]) -> float:
+            return max((each.ms for each in faults.of_kind(kind, node)), default=0) / 1000
+
+        if shim := self.shims.get(node):
+            if faults.of_kind(f.DiskFails, node):
+                shim.set("sync", error=errno.EIO, times=1, delay_s=delay_s(f.DiskSlow))
+            elif delay_s(f.DiskSlow):
+                shim.set("sync", delay_s=delay_s(f.DiskSlow))
+            else:
+                shim.heal()
+        if hsm := self.hsms.get(node):
+            hsm.set(delay_s(f.HsmSlow) / HMACS_PER_SHARE)
+        if lookup := self.lookups.get(node):
+            lookup.set(delay_s(f.LookupSlow))
 
     def reset(self) -> None:
         """End the faults of all libraries and clocks."""
         for shim in self.shims.values():
             shim.heal()
-        for lookup in self.lookups.values():
-            lookup.set(0)
-        for hsm in self.hsms.values():
-            hsm.set(0)
+        for delay in (*self.lookups.values(), *self.hsms.values()):
+            delay.set(0)
         for clock in self.clocks.values():
             clock.reset()
 

@@ -1,31 +1,22 @@
 /* Delays the lookups of the name "localhost" in one process, as a silent first name server would.
  *
- * Loaded by LD_PRELOAD into a node. Each lookup reads its delay, in milliseconds, from the file
- * $QUORUMVAULT_LOOKUP_FILE (chaos/process/slow_lookup.py).
+ * Loaded by LD_PRELOAD into a node. The file $QUORUMVAULT_LOOKUP_FILE holds the delay in
+ * microseconds (chaos/process/slow_lookup.py).
  */
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <errno.h>
-#include <netdb.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <time.h>
+#include "node_library.h"
 
-static void delay(void) {
-    const char *path = getenv("QUORUMVAULT_LOOKUP_FILE");
-    FILE *file = path ? fopen(path, "re") : NULL;
-    if (!file) return;
-    long ms;
-    if (fscanf(file, "%ld", &ms) != 1) ms = 0;
-    fclose(file);
-    struct timespec rest = {ms / 1000, ms % 1000 * 1000000};
-    while (nanosleep(&rest, &rest) != 0 && errno == EINTR) continue;
+#include <netdb.h>
+#include <string.h>
+
+static const volatile uint32_t *delay_us;
+
+__attribute__((constructor)) static void load(void) {
+    delay_us = map_shared("QUORUMVAULT_LOOKUP_FILE", sizeof *delay_us);
 }
 
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints,
                 struct addrinfo **found) {
     int numeric = hints && hints->ai_flags & AI_NUMERICHOST;
-    if (name && !numeric && strcmp(name, "localhost") == 0) delay();
+    if (delay_us && name && !numeric && strcmp(name, "localhost") == 0) wait_for(delay_us);
     return ((__typeof__(getaddrinfo) *)dlsym(RTLD_NEXT, "getaddrinfo"))(name, service, hints, found);
 }

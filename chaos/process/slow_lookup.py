@@ -5,20 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from quorumvault_engines.durable_file import replace_file
+from chaos.process.node_library import Delay
 
 SOURCE: Final = Path(__file__).with_name("slow_lookup.c")
 HOST: Final = "localhost"
 """The name whose lookup is delayed. Nodes reach their peers under it."""
 
 
-class SlowLookup:
-    """The delay of one process, which has preloaded the library of `SOURCE`."""
+class SlowLookup(Delay):
+    """The delay of each lookup in a process that has preloaded the library of `SOURCE`."""
 
     def __init__(self, file: Path) -> None:
-        self._file = file
+        super().__init__(file)
         self.environment = {"QUORUMVAULT_LOOKUP_FILE": str(file)}
-
-    def set(self, ms: int) -> None:
-        """Delay each lookup from now on."""
-        replace_file(self._file, b"%d" % ms, mode=None)

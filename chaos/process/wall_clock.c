@@ -2,33 +2,20 @@
  *
  * Loaded by LD_PRELOAD into a node. Every look at the wall clock is shifted by the offset in the
  * file $QUORUMVAULT_CLOCK_FILE, which is mapped: a move works at once (chaos/process/clock.py). The
- * monotonic clock, sleeps and waits are not touched: they are not the wall clock's. (libfaketime
- * was tried: with its monotonic clock switched off it still spoils absolute monotonic sleeps, so
- * that time.sleep ends in EINVAL.)
+ * monotonic clock, sleeps and waits are not touched. libfaketime cannot do this: it spoils absolute
+ * monotonic sleeps even with its monotonic clock switched off, so that time.sleep ends in EINVAL.
  */
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <fcntl.h>
-#include <stdint.h>
-#include <stdlib.h>
-#include <sys/mman.h>
+#include "node_library.h"
+
 #include <sys/syscall.h>
 #include <sys/time.h>
-#include <time.h>
-#include <unistd.h>
 
 static const int64_t *offset_ns; /* written by the other side as one aligned word */
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 
 __attribute__((constructor)) static void load(void) {
     *(void **)&real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
-    const char *path = getenv("QUORUMVAULT_CLOCK_FILE");
-    if (!path) return;
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0) return;
-    void *map = mmap(NULL, sizeof *offset_ns, PROT_READ, MAP_SHARED, fd, 0);
-    close(fd);
-    if (map != MAP_FAILED) offset_ns = map;
+    offset_ns = map_shared("QUORUMVAULT_CLOCK_FILE", sizeof *offset_ns);
 }
 
 int clock_gettime(clockid_t id, struct timespec *ts) {

@@ -5,11 +5,14 @@ import os
 import sys
 import threading
 from collections.abc import Callable
-from typing import TextIO
+from pathlib import Path
+from typing import Final, TextIO
 
 from quorumvault import _platform
 from quorumvault.cli import collector, main
 from quorumvault.cli.exits import Exit
+
+OWN_PACKAGES: Final = ("chaos", "cluster", "hsm", "node")
 
 
 def run(program: Callable[[], None] | None = None) -> None:
@@ -20,6 +23,7 @@ def run(program: Callable[[], None] | None = None) -> None:
     interpreter is torn down. So the process then exits before that, after the other exit handlers.
     """
     code: int = Exit.UNEXPECTED
+    _prefer_own_packages()
     _platform.may_hold_posix_locks = False
 
     @atexit.register
@@ -38,6 +42,22 @@ def run(program: Callable[[], None] | None = None) -> None:
         raise
     finally:
         collector.resume()
+
+
+def _prefer_own_packages() -> None:
+    """Move a folder of PYTHONPATH to the end if it would hide one of the server's packages.
+
+    Their names are common ones, so a user's project may well have a package `chaos`.
+    """
+    folders = map(Path, filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep)))
+    names = [name + end for name in OWN_PACKAGES for end in (".py", "/__init__.py")]
+    hiding = {
+        os.path.abspath(folder)  # noqa: PTH100 - as `site` has done with sys.path
+        for folder in folders
+        if not os.path.exists(folder / "quorumvault_engines")  # noqa: PTH110 - never raises
+        and any(os.path.exists(folder / name) for name in names)  # noqa: PTH110
+    }
+    sys.path.sort(key=lambda entry: entry in hiding)
 
 
 def _flush(stream: TextIO) -> bool:

@@ -219,6 +219,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "chaos inject": (
         "quorumvault chaos inject kill 1 2 --connection connection.json",
         "quorumvault chaos inject partition 1,2 3,4,5 --connection connection.json",
+        "quorumvault chaos inject --compose deploy heal",
     ),
     "chaos run": (
         "quorumvault chaos run --random --duration 60 --seed 7",

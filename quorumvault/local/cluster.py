@@ -283,6 +283,8 @@ class ProcessCluster:
         """The socket on which a demo takes commands, for the connection file."""
         self.connection_copy: Path | None = None
         """A second place for the connection file."""
+        self.before_exec: Callable[[], None] | None = None
+        """Runs in the process of each new node, before its program starts."""
         self._written_pids: list[int | None] = []
 
     @classmethod
@@ -552,6 +554,7 @@ class ProcessCluster:
                 stdout=log,
                 stderr=log,
                 start_new_session=True,  # Ctrl-C must reach only the demo, which drains the nodes.
+                preexec_fn=self.before_exec,
             )
 
     async def until_ready(

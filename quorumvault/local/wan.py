@@ -11,14 +11,16 @@ The proxies use loopback addresses, except in a container (`chaos.wan_service`).
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ipaddress
+import math
 from collections import deque
 from dataclasses import dataclass, field
 from itertools import permutations
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
 MAX_HELD_BYTES: Final = 8 * 1024 * 1024
 """Limit for one direction of a connection; above it the proxy stops reading (TCP back-pressure)."""
@@ -66,11 +68,13 @@ class _Flow(asyncio.Protocol):
     twin: _Flow | None = None
     transport: asyncio.Transport | None = None
     held: deque[tuple[float, bytes]] = field(default_factory=deque)
+    """Bytes with the time of their arrival. A change of the link's delay affects them too."""
     held_bytes: int = 0
     timer: asyncio.TimerHandle | None = None
     ended: bool = False
-    handshake_ends: float = 0.0
-    """No byte leaves earlier. Python 3.11.2 ignores the pause in `connection_made` (gh-103607)."""
+    accepted_at: float = -math.inf
+    """No byte leaves until a round trip later. Python 3.11.2 ignores the pause in
+    `connection_made` (gh-103607)."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         if not isinstance(transport, asyncio.Transport):
@@ -79,14 +83,13 @@ class _Flow(asyncio.Protocol):
         self.proxy.flows.add(self)
         if self.twin is None:  # The accepted side: read only when the other side is connected.
             transport.pause_reading()
-            self.handshake_ends = self.proxy.loop.time() + 2 * self.proxy.delay_s
+            self.accepted_at = self.proxy.loop.time()
             self.proxy.dial(self)
         else:
             self.twin.release()
 
     def data_received(self, data: bytes) -> None:
-        leaves = max(self.proxy.loop.time(), self.handshake_ends)
-        self.held.append((leaves + self.proxy.delay_s, data))
+        self.held.append((self.proxy.loop.time(), data))
         self.held_bytes += len(data)
         if self.held_bytes > MAX_HELD_BYTES and self.transport is not None:
             self.transport.pause_reading()
@@ -111,13 +114,13 @@ class _Flow(asyncio.Protocol):
         if target is None or self.proxy.wan.is_cut(self.sender, self.receiver):
             return
         now = self.proxy.loop.time()
-        while self.held and self.held[0][0] <= now:
+        while self.held and self._next_due() <= now:
             _, data = self.held.popleft()
             self.held_bytes -= len(data)
             if not target.is_closing():
                 target.write(data)
         if self.held:
-            self.timer = self.proxy.loop.call_at(self.held[0][0], self.release)
+            self.timer = self.proxy.loop.call_at(self._next_due(), self.release)
         elif self.ended:
             target.close()
         if (
@@ -127,6 +130,10 @@ class _Flow(asyncio.Protocol):
             and self.held_bytes <= MAX_HELD_BYTES // 2
         ):
             self.transport.resume_reading()
+
+    def _next_due(self) -> float:
+        delay_s = self.proxy.delay_s
+        return max(self.held[0][0], self.accepted_at + 2 * delay_s) + delay_s
 
     def reset(self) -> None:
         """Reset the connection."""
@@ -172,7 +179,10 @@ class Proxy:
 
     async def _dial(self, accepted: _Flow) -> None:
         # The TCP handshake takes a round trip too, and waits while the link is cut.
-        await asyncio.sleep(2 * self.delay_s)
+        while (left_s := accepted.accepted_at + 2 * self.delay_s - self.loop.time()) > 0:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(left_s):
+                    await self.wan.until_changed()
         await self.wan.until_open(self.source, self.target)
         onward = _Flow(self, self.target, self.source, twin=accepted)
         accepted.twin = onward
@@ -208,7 +218,6 @@ class Wan:
         self.profile = profile
         self.host = "127.0.0.1"
         """The address or name under which nodes reach the proxies."""
-        self._slow_nodes_ms: dict[int, float] = {}
         self.proxies: dict[tuple[int, int], Proxy] = {}
         self._cuts: set[tuple[int, int]] = set()
         self._changed = asyncio.Event()
@@ -236,8 +245,7 @@ class Wan:
                 del self.proxies[pair]
                 proxy.source, proxy.target = (new if each == old else each for each in pair)
                 self.proxies[proxy.source, proxy.target] = proxy
-        self._cuts = {pair for pair in self._cuts if old not in pair}
-        self._let_go()
+        self.set_cuts(pair for pair in self._cuts if old not in pair)
 
     def is_cut(self, sender: int, receiver: int) -> bool:
         """Whether bytes from `sender` to `receiver` are held."""
@@ -246,8 +254,11 @@ class Wan:
     async def until_open(self, source: int, target: int) -> None:
         """Wait until both directions of a pair are open."""
         while self.is_cut(source, target) or self.is_cut(target, source):
-            changed = self._changed
-            await changed.wait()
+            await self.until_changed()
+
+    async def until_changed(self) -> None:
+        """Wait until the cuts or the delays are set again."""
+        await self._changed.wait()
 
     def cut(self, sender: int, receiver: int) -> None:
         """Hold all bytes from `sender` to `receiver`."""
@@ -259,38 +270,35 @@ class Wan:
             if node in (source, target):
                 self._cuts.add((source, target))
 
-    def open(self, sender: int, receiver: int) -> None:
-        """End the cut from `sender` to `receiver`; held bytes continue."""
-        if (sender, receiver) in self._cuts:
-            self._cuts.discard((sender, receiver))
-            self._let_go()
+    def set_delays(
+        self, bounds_ms: tuple[float, float] | None, least_ms: Mapping[int, float]
+    ) -> None:
+        """Set the one-way delays of all links.
 
-    def slow(self, low_ms: float, high_ms: float) -> None:
-        """Spread the one-way delays of all pairs evenly between these bounds."""
+        Args:
+            bounds_ms: the delays are spread evenly between these; None gives those of the profile.
+            least_ms: for some nodes, the least delay of each of their links.
+
+        """
         last = max(len(self.proxies) - 1, 1)
-        for number, proxy in enumerate(self.proxies.values()):
-            proxy.delay_s = (low_ms + (high_ms - low_ms) * (number * 7 % (last + 1)) / last) / 1000
-
-    def slow_node(self, node: int, ms: float) -> None:
-        """Give each link of a node at least this one-way delay."""
-        self._slow_nodes_ms[node] = ms
-        for pair, proxy in self.proxies.items():
-            if node in pair:
-                least_ms = max(self._slow_nodes_ms.get(each, 0) for each in pair)
-                proxy.delay_s = max(proxy.usual_s, least_ms / 1000)
-
-    def usual(self) -> None:
-        """Restore the delays of the profile."""
-        self._slow_nodes_ms.clear()
-        for proxy in self.proxies.values():
-            proxy.delay_s = proxy.usual_s
+        for number, (pair, proxy) in enumerate(self.proxies.items()):
+            delay_s = proxy.usual_s
+            if bounds_ms is not None:
+                low_ms, high_ms = bounds_ms
+                delay_s = (low_ms + (high_ms - low_ms) * (number * 7 % (last + 1)) / last) / 1000
+            proxy.delay_s = max(delay_s, *(least_ms.get(each, 0) / 1000 for each in pair))
+        self._release_all()
 
     def heal(self) -> None:
         """End every cut; held bytes continue."""
-        self._cuts.clear()
-        self._let_go()
+        self.set_cuts(())
 
-    def _let_go(self) -> None:
+    def set_cuts(self, cuts: Iterable[tuple[int, int]]) -> None:
+        """Hold the bytes of exactly these directions; those of the others continue."""
+        self._cuts = set(cuts)
+        self._release_all()
+
+    def _release_all(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
         for proxy in self.proxies.values():

@@ -5,27 +5,29 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
-from quorumvault.testing._vaults import LocalVault, RunningVault
+from quorumvault import _demo_control
+from quorumvault._demo_control import DemoError
+from quorumvault.testing._breakable import BreakableVault
+from quorumvault.testing._running import RunningVault
+from quorumvault.testing._vaults import ComposeVault, LocalVault
+from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
-_LASTING: Final = ("replace", "disk-restored", "byte-flipped")
-"""Healing does not undo these faults: a node gets another id, or keeps a changed byte."""
-
 
 class _Shared:
-    """The one demo that runs at a time, and the test that is using it."""
+    """The one demo of `local_vault` that runs at a time."""
 
     def __init__(self) -> None:
         self.vault: LocalVault | None = None
         self.options: dict[str, Any] = {}
-        self.is_in_use = self.has_failed = False
 
     def close(self) -> None:
         vault, self.vault = self.vault, None
@@ -34,6 +36,10 @@ class _Shared:
 
 
 _SHARED: Final = pytest.StashKey[_Shared]()
+_IN_USE: Final = pytest.StashKey[dict[str, BreakableVault]]()
+"""The vaults that a test may break, by the titles of their sections in its report."""
+_SESSION_VAULT: Final = pytest.StashKey[RunningVault]()
+_HAS_FAILED: Final = pytest.StashKey[bool]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -44,18 +50,48 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(hookwrapper=True)  # The newer kind of wrapper needs pytest 8.
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Add the faults and logs to the report of a failed test."""
-    report, shared = (yield).get_result(), item.config.stash[_SHARED]
-    if report.failed and shared.is_in_use and shared.vault is not None:
-        shared.has_failed = True
-        report.sections.append(("Faults of the local vault", _evidence(shared.vault)))
+    report = (yield).get_result()
+    if report.failed:
+        item.stash[_HAS_FAILED] = True
+        for title, vault in item.stash.get(_IN_USE, {}).items():
+            report.sections.append((title, _evidence(vault)))
 
 
-def _evidence(vault: LocalVault) -> str:
-    """Save the logs of the nodes, and return the faults in order."""
+@contextmanager
+def _in_use(request: pytest.FixtureRequest, name: str, vault: BreakableVault) -> Iterator[None]:
+    title, vaults = f"Faults of the {name}", request.node.stash.setdefault(_IN_USE, {})
+    vaults[title] = vault
+    try:
+        yield
+    finally:
+        del vaults[title]
+
+
+def _evidence(vault: BreakableVault) -> str:
+    """Save the logs of the nodes, and return the faults as a schedule."""
+    try:
+        logs = vault.logs
+    except (DemoError, InputError) as error:
+        return "\n".join([*vault.played, f"# The logs of the nodes are not available: {error}"])
     folder = Path(tempfile.mkdtemp(prefix="quorumvault-logs-"))
-    for log in vault.logs:
+    for log in logs:
         shutil.copyfile(log, folder / f"{log.parent.name}.log")
-    return "\n".join([*vault.played, f"The logs of the nodes are in {folder}"])
+    return "\n".join([*vault.played, f"# The logs of the nodes are in {folder}"])
+
+
+def _session_vault_of(request: pytest.FixtureRequest) -> RunningVault | None:
+    """The session's vault, if the test uses it. A project's own fixture may have the same name."""
+    ours = request.config.stash.get(_SESSION_VAULT, None)
+    is_used = ours is not None and "session_vault" in request.fixturenames
+    return ours if is_used and request.getfixturevalue("session_vault") is ours else None
+
+
+def _is_reusable(vault: LocalVault) -> bool:
+    try:
+        _demo_control.ask(vault.connection_file, "reuse")
+    except DemoError:
+        return False
+    return True
 
 
 @pytest.fixture
@@ -66,18 +102,23 @@ def local_vault_options() -> dict[str, Any]:
 
 @pytest.fixture
 def local_vault(
-    pytestconfig: pytest.Config, local_vault_options: dict[str, Any]
+    request: pytest.FixtureRequest, local_vault_options: dict[str, Any]
 ) -> Iterator[LocalVault]:
     """A healthy vault with the nodes 1 to 5, which the test may break."""
     __tracebackhide__ = True
-    shared = pytestconfig.stash[_SHARED]
+    if _session_vault_of(request) is not None:
+        pytest.fail(
+            "this test uses session_vault, and would break another vault than that: inject its "
+            "faults through session_vault, and leave local_vault out",
+            pytrace=False,
+        )
+    shared = request.config.stash[_SHARED]
     if shared.vault is None or local_vault_options != shared.options:
         shared.close()
         shared.vault, shared.options = LocalVault(**local_vault_options), dict(local_vault_options)
-    vault, shared.is_in_use, shared.has_failed = shared.vault, True, False
-    yield vault
-    shared.is_in_use = False
-    if shared.has_failed or any(line.split()[1] in _LASTING for line in vault.played):
+    with _in_use(request, "local vault", vault := shared.vault):
+        yield vault
+    if request.node.stash.get(_HAS_FAILED, default=False) or not _is_reusable(vault):
         shared.close()
         return
     try:
@@ -89,9 +130,54 @@ def local_vault(
 
 
 @pytest.fixture
+def compose_vault(request: pytest.FixtureRequest) -> Iterator[ComposeVault]:
+    """The Compose stack of $QUORUMVAULT_COMPOSE, which the test may break. It is healed after."""
+    __tracebackhide__ = True
+    with ComposeVault() as vault, _in_use(request, "Compose stack", vault):
+        yield vault
+
+
+@pytest.fixture(scope="session")
+def session_vault_options() -> dict[str, Any]:
+    """The arguments of the `LocalVault` of `session_vault`. Override this fixture."""
+    return {}
+
+
+@pytest.fixture(scope="session")
+def session_vault(
+    pytestconfig: pytest.Config, session_vault_options: dict[str, Any]
+) -> Iterator[RunningVault]:
+    """One vault for all tests: that of $QUORUMVAULT_CONNECTION, or else a `LocalVault`."""
+    __tracebackhide__ = True
+    path = os.environ.get("QUORUMVAULT_CONNECTION")
+    with RunningVault(path) if path else LocalVault(**session_vault_options) as vault:
+        pytestconfig.stash[_SESSION_VAULT] = vault
+        yield vault
+
+
+@pytest.fixture(autouse=True)
+def _quorumvault_heal_session_vault(request: pytest.FixtureRequest) -> Iterator[None]:
+    """End a test's faults in the session's vault, whose clients and accounts stay."""
+    vault = _session_vault_of(request)
+    if not isinstance(vault, BreakableVault):
+        yield
+        return
+    vault._forget_faults()  # noqa: SLF001 - of this package
+    with _in_use(request, "session's vault", vault):
+        yield
+    if vault.played:
+        vault.heal()
+
+
+@pytest.fixture
 def running_vault(request: pytest.FixtureRequest) -> Iterator[RunningVault]:
-    """A vault for a test without faults: that of $QUORUMVAULT_CONNECTION, or else `local_vault`."""
-    if path := os.environ.get("QUORUMVAULT_CONNECTION"):
+    """New accounts for a test without faults.
+
+    They are in `session_vault` if the test uses that, or else in the vault of
+    $QUORUMVAULT_CONNECTION, or else in `local_vault`.
+    """
+    shared = _session_vault_of(request)
+    if path := shared.connection_file if shared else os.environ.get("QUORUMVAULT_CONNECTION"):
         with RunningVault(path) as vault:
             yield vault
     else:

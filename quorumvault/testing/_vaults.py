@@ -1,86 +1,32 @@
-"""The vaults of tests: clients for one that runs, and a demo that takes faults."""
+"""The vaults that a test may break. Each runs the program `quorumvault`, and commands it."""
 
 from __future__ import annotations
 
 import os
-import secrets
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
-import time
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal, Self
+from typing import TYPE_CHECKING, Final, Literal
 
-from quorumvault import _demo_control, connection
+from quorumvault import _demo_control
 from quorumvault._demo_control import DemoError
-from quorumvault.vault import Vault
+from quorumvault.testing._breakable import BreakableVault
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Sequence
 
 COMMAND_VARIABLE: Final = "QUORUMVAULT_COMMAND"
+COMPOSE_VARIABLE: Final = "QUORUMVAULT_COMPOSE"
 _UNTIL_STDIN_CLOSES: Final = 'echo "$QUORUMVAULT_CONNECTION"; exec cat'
 """So the demo also ends, and cleans up, if the test's process is killed."""
+_EXIT_REFUSED: Final = 2
 
 
-class RunningVault:
-    """A vault that is already running, with new accounts for a test.
-
-    Args:
-        connection_file: a connection file that has a tenant's private key.
-
-    """
-
-    connection_file: Path
-    """The vault's connection file, for your own app."""
-
-    def __init__(self, connection_file: str | os.PathLike[str]) -> None:
-        self.connection_file = Path(connection_file)
-        self._clients = ExitStack()
-        self._suffix = secrets.token_hex(4)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """Close all clients."""
-        self._clients.close()
-
-    def reset(self) -> None:
-        """Close all clients, and give every name a new account."""
-        self._clients.close()
-        self._suffix = secrets.token_hex(4)
-
-    def account(self, name: str) -> str:
-        """Return the account that this name stands for until the next `reset`."""
-        return f"{name}-{self._suffix}"
-
-    def client(self, name: str, *, node: int | None = None) -> Vault:
-        """Return a new phone of this user. With `node`, the phone asks only that node."""
-        account = self.account(name)
-        arguments = connection.load(self.connection_file, account).client(account)
-        if node is not None:
-            nodes = {int(each.node or 0): each for each in arguments["endpoints"]}
-            if node not in nodes:
-                raise DemoError(
-                    f"there is no node {node!r}; the nodes are {list(nodes)}", "refused"
-                )
-            arguments["endpoints"] = [nodes[node]]
-        folder = self._clients.enter_context(tempfile.TemporaryDirectory())
-        return self._clients.enter_context(Vault(**arguments, state_file=Path(folder, "state")))
-
-
-class LocalVault(RunningVault):
+class LocalVault(BreakableVault):
     """Starts five nodes on this machine, and returns when they are ready. It needs Linux.
-
-    Each method that injects a fault returns when the fault is in force. It raises `DemoError` if
-    the fault is unknown or impossible here, or if it fails.
 
     Args:
         shards: the number of shards.
@@ -91,9 +37,6 @@ class LocalVault(RunningVault):
         faults: the faults that need a preparation, such as "power-cut".
 
     """
-
-    played: list[str]
-    """The faults since the last `reset`, as the lines of a schedule file."""
 
     def __init__(
         self,
@@ -114,132 +57,88 @@ class LocalVault(RunningVault):
             "faults": faults if isinstance(faults, str) else ",".join(faults),
             "exec": _UNTIL_STDIN_CLOSES,
         }
-        argv = [_command(), "demo", "--witness", *(f"--{k}={v}" for k, v in options.items())]
-        with ExitStack() as undo:
-            said = undo.enter_context(tempfile.TemporaryFile())
-            demo = subprocess.Popen(
-                argv,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=said,
-                start_new_session=True,  # It must outlive a killed test, in order to clean up.
-            )
-            undo.enter_context(demo)
-            undo.callback(demo.terminate)  # A forked child of the test may keep stdin open.
-            path = demo.stdout.readline().strip() if demo.stdout else b""
-            if not path:
-                demo.wait()
-                said.seek(0)
-                raise DemoError(f"the demo did not start:\n{said.read().decode(errors='replace')}")
-            self._demo = undo.pop_all()
-        super().__init__(os.fsdecode(path))
-        self.played, self._began = [], time.monotonic()
+        words = ["demo", "--witness", *(f"--{k}={v}" for k, v in options.items())]
+        self._program, path = _start(words, "the demo did not start")
+        super().__init__(path)
 
     def close(self) -> None:
         """Close all clients, stop the nodes, and delete their files."""
-        with self._demo:
+        with self._program:
             super().close()
+        shutil.rmtree(self.connection_file.parent, ignore_errors=True)  # if the demo was killed
 
-    def reset(self) -> None:
-        """Heal the vault, close all clients, and give every name a new account."""
-        super().reset()
-        self.heal()
-        self.played, self._began = [], time.monotonic()
 
-    @property
-    def nodes(self) -> list[int]:
-        """The ids of the five nodes, whether they run or not. A replacement has a new id."""
-        return [each.node for each in connection.read(self.connection_file).endpoints]
+class ComposeVault(BreakableVault):
+    """Reserves the stack that `make up` or Compose has started, and waits until it is healthy.
+
+    It needs Linux. It raises `DemoError` if there is no such stack, if the stack has a fault in
+    force, or if another test is breaking it.
+
+    Args:
+        folder: the stack's folder `deploy`; by default that of $QUORUMVAULT_COMPOSE.
+
+    """
+
+    project: str
+    """The name of the Compose project."""
+
+    def __init__(self, folder: str | os.PathLike[str] | None = None) -> None:
+        if not (folder := folder or os.environ.get(COMPOSE_VARIABLE)):
+            raise DemoError(
+                f"set {COMPOSE_VARIABLE} to the folder deploy of the clone in which you ran "
+                "'make up'",
+                "refused",
+            )
+        words = ["chaos", "attach", "--", os.fspath(folder)]
+        self._program, line = _start(words, "the Compose stack cannot be used")
+        self.project, _, path = line.partition(" ")
+        self._is_open = True
+        super().__init__(path)
+        sys.stderr.write(f"Compose project: {self.project}\n")
+
+    def close(self) -> None:
+        """Close all clients, and heal the stack, which goes on running."""
+        with self._program:
+            super().close()
+            if self._is_open:
+                self._is_open = False
+                self.heal()
 
     @property
     def logs(self) -> list[Path]:
-        """The log of each node, also of replaced ones. `close` deletes them."""
-        return sorted(self.connection_file.parent.glob("node-*/node.log"))
+        """A copy of what each node has logged since this object was made. `close` deletes them."""
+        _demo_control.ask(self.connection_file, "logs")
+        return super().logs
 
-    def inject(self, fault: str, *nodes: int | Iterable[int], **fields: float) -> str:
-        """Inject any fault, as in `inject("disk-slow", 1, 2, ms=800)`, and describe its effect."""
-        words = [
-            *fault.split(),
-            *(str(n) if isinstance(n, int | str) else ",".join(map(str, n)) for n in nodes),
-            *(f"{name}={value}" for name, value in fields.items()),
-        ]
-        self.played.append(f"{time.monotonic() - self._began:.3f} {' '.join(words)}")
-        try:
-            return _demo_control.ask(self.connection_file, "inject", words)
-        except DemoError as error:
-            self.played[-1] = f"# {self.played[-1]} ({error.outcome})"
-            raise
 
-    def kill(self, *nodes: int) -> None:
-        """Kill these nodes with all their workers. Unsynced data stays in the kernel's cache."""
-        self.inject("kill", *nodes)
-
-    def power_cut(self, *nodes: int) -> None:
-        """Kill these nodes and discard their unsynced data. Needs root and `faults`."""
-        self.inject("power-cut", *nodes)
-
-    def start(self, *nodes: int) -> None:
-        """Start these nodes again, and return when they listen. They may not be ready yet."""
-        self.inject("start", *nodes)
-
-    def pause(self, *nodes: int) -> None:
-        """Stop the processes of these nodes with SIGSTOP. Their connections stay open."""
-        self.inject("pause", *nodes)
-
-    def resume(self, *nodes: int) -> None:
-        """Let paused nodes continue."""
-        self.inject("resume", *nodes)
-
-    def partition(self, *sides: Iterable[int]) -> None:
-        """Connect only the nodes of each side, or cut one side off. Clients still reach all."""
-        self.inject("partition", *sides)
-
-    def replace(self, node: int) -> int:
-        """Destroy a node, give its seat to a new one, and return the new id when that votes."""
-        self.inject("replace", node)
-        return max(self.nodes)
-
-    def heal(self) -> None:
-        """End all faults, start all nodes, and wait until the vault is healthy."""
-        self.inject("heal")
-
-    def wait_until_healthy(self) -> None:
-        """Wait up to two minutes until all nodes are ready and the vault can lose any two."""
-        _demo_control.ask(self.connection_file, "wait")
-
-    def leader(self, name: str) -> int:
-        """Return the node that leads the shard of this user, and wait for one if need be."""
-        return int(_demo_control.ask(self.connection_file, "leader", [self.account(name)]))
-
-    @contextmanager
-    def load(self) -> Iterator[None]:
-        """Let other users call the vault during the block, and check all their answers.
-
-        At the end of the block, it heals the vault, and waits until the vault is healthy and every
-        user was served. If the block raises an exception, the load just stops.
-
-        Raises:
-            RuleBroken: the report, which names each rule that the vault has broken.
-
-        """
-        with _demo_control.conversation(self.connection_file, "load") as demo:
-            _demo_control.receive(demo)
-            try:
-                yield
-            except Exception:
-                with suppress(OSError):
-                    demo.shutdown(socket.SHUT_WR)
-                    demo.recv(1)  # The next load may begin as soon as this one has stopped.
-                raise
-            self.played.append(f"{time.monotonic() - self._began:.3f} heal")
-            demo.sendall(b"\n")
-            _demo_control.receive(demo)
+def _start(words: Sequence[str], failure: str) -> tuple[ExitStack, str]:
+    """Start the program. Returns what ends it, and the line that it prints when it is ready."""
+    with ExitStack() as undo:
+        said = undo.enter_context(tempfile.TemporaryFile())
+        program = subprocess.Popen(
+            [_command(), *words],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=said,
+            start_new_session=True,  # It must outlive a killed test, in order to clean up.
+        )
+        undo.enter_context(program)
+        undo.callback(program.terminate)  # A forked child of the test may keep stdin open.
+        line = program.stdout.readline().strip() if program.stdout else b""
+        if not line:
+            was_refused = program.wait() == _EXIT_REFUSED
+            said.seek(0)
+            text = f"{failure}:\n{said.read().decode(errors='replace')}"
+            raise DemoError(text, "refused" if was_refused else "failed")
+        return undo.pop_all(), os.fsdecode(line)
 
 
 def _command() -> str:
     """The program beside this Python comes first, because its environment may not be active."""
     if sys.platform != "linux":
-        raise DemoError("a local vault needs Linux; elsewhere, use a vault that is already running")
+        raise DemoError(
+            "a vault that takes faults needs Linux; elsewhere, use a vault that is already running"
+        )
     name = os.environ.get(COMMAND_VARIABLE) or "quorumvault"
     found = shutil.which(name, path=Path(sys.executable).parent) or shutil.which(name)
     if found is None:

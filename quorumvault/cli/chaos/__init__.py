@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True)
 app.command("inject")(inject.inject)
+app.command("attach", hidden=True)(inject.attach)
 app.command("drill")(drill.drill)
 app.command("run")(run.run)
 app.command("list")(run.list_scenarios)

@@ -23,7 +23,7 @@ from quorumvault.cli.chaos.files import STDOUT, HtmlFile, check_writable, write_
 from quorumvault.cli.demo import WanProfile, stop_signals
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat, TextOutput
-from quorumvault.cli.output import print_message
+from quorumvault.cli.output import print_message, print_warning
 from quorumvault_engines.inputs.files import read_text
 
 if TYPE_CHECKING:
@@ -102,6 +102,7 @@ def run(
         typer.Option(help="Processes per node, as in `demo`.", show_default="1"),
     ] = None,
     grace: Annotated[int, typer.Option(min=1, max=600, help="The grace period in seconds.")] = 5,
+    limit: Annotated[int, typer.Option(max=100, help="The guesses of each account.")] = 10,
     root: Annotated[
         Path | None, typer.Option(help="Keep all files in this new or empty folder.")
     ] = None,
@@ -113,6 +114,7 @@ def run(
     give --root.
     """
     _check([scenario, schedule], duration, root, report, drawn=drawn)
+    _check_limit(limit)
     for path in (history, report, html, save_schedule):
         check_writable(path)
     profile = _profile(driver, wan)
@@ -127,14 +129,24 @@ def run(
     delete = False
     unwritten: list[str] = []
     try:
-        nodes = _driver(driver, folder.resolve(), profile, shards, grace, numbers, given)
-        seed = random.getrandbits(31) if seed is None else seed
-        plan = RunPlan("random", seed, (), duration or DURATION_S, profile, clients, shards, 10)
-        plan = _with_faults(replace(plan, workers=numbers), given, nodes, may_soften=not schedule)
+        plan = RunPlan(
+            name="random",
+            seed=random.getrandbits(31) if seed is None else seed,
+            schedule=(),
+            seconds=duration or DURATION_S,
+            wan=profile,
+            clients=clients,
+            shards=shards,
+            limit=limit,
+            grace_s=grace,
+            workers=numbers,
+        )
+        nodes = _driver(driver, folder.resolve(), plan, given)
+        plan = _with_faults(plan, given, nodes, may_soften=not schedule)
         print_message(f"Chaos run {plan.name}, seed {plan.seed}, driver {driver.value}")
         found, timeline = asyncio.run(_run(nodes, plan, folder, history, unwritten))
         delete = found.good
-    except (Failure, FaultRefusedError) as error:  # before any node was started
+    except (Failure, FaultRefusedError) as error:  # before any fault was played
         delete = True
         raise Failure(str(error), getattr(error, "exit_code", Exit.USAGE)) from error
     except AdminError:
@@ -190,9 +202,10 @@ def _save_schedule(found: RunReport, grace: int, path: Path) -> None:
     workers = ",".join(map(str, found.workers)) or "1"
     options = (
         f"--driver {found.driver} --seed {found.seed} --wan {found.wan} --shards {found.shards} "
-        f"--clients {found.clients} --grace {grace} --workers {workers}"
+        f"--clients {found.clients} --grace {grace} --workers {workers} --limit {found.limit}"
     )
-    played = tuple(Planned(each.at_ms, each.fault) for each in found.done)
+    asked = (Planned(each.asked_ms or 0, each.fault) for each in found.done)
+    played = tuple(sorted(asked, key=lambda each: each.at_ms))
     path.write_text(f"# Played with {options}\n{write_schedule(played)}", "utf-8")
 
 
@@ -221,6 +234,16 @@ def _check(
         )
 
 
+def _check_limit(limit: int) -> None:
+    from chaos.run import LEAST_LIMIT
+
+    if limit < LEAST_LIMIT:
+        raise Failure(
+            f"--limit {limit}: the clients keep spare guesses, so give at least {LEAST_LIMIT}",
+            Exit.USAGE,
+        )
+
+
 def _profile(driver: DriverName, wan: WanProfile | None) -> str:
     if driver is DriverName.PROCESS:
         return (wan or WanProfile.EUROPE).value
@@ -233,20 +256,17 @@ def _profile(driver: DriverName, wan: WanProfile | None) -> str:
     return WanProfile.NONE.value
 
 
-def _driver(
-    driver: DriverName,
-    folder: Path,
-    wan: str,
-    shards: int,
-    grace: int,
-    workers: tuple[int, ...],
-    given: Scenario | None,
-) -> Driver:
+def _driver(driver: DriverName, folder: Path, plan: RunPlan, given: Scenario | None) -> Driver:
     if driver is DriverName.DOCKER:
         from chaos.docker.driver import DockerDriver
 
         return DockerDriver(
-            folder, shards=shards, grace_s=grace, workers=workers, say=print_message
+            folder,
+            shards=plan.shards,
+            limit=plan.limit,
+            grace_s=plan.grace_s,
+            workers=plan.workers,
+            say=print_message,
         )
     from chaos.faults import kind
     from chaos.notation import KINDS
@@ -257,10 +277,11 @@ def _driver(
     kinds = frozenset(KINDS) - {POWER_CUT} | named
     return ProcessDriver(
         folder,
-        wan=wan,
-        shards=shards,
-        grace_s=grace,
-        workers=workers,
+        wan=plan.wan,
+        shards=plan.shards,
+        limit=plan.limit,
+        grace_s=plan.grace_s,
+        workers=plan.workers,
         kinds=kinds,
         say=print_message,
     )
@@ -272,7 +293,7 @@ def _given(name: str | None, file: Path | None) -> Scenario | None:
     from chaos.scenarios import SCENARIOS, Scenario
 
     if file is not None:
-        faults = read_schedule(read_text(file, "--schedule"), f"--schedule {file}")
+        faults = read_schedule(read_text(file, "--schedule"), f"--schedule {file}", print_warning)
         return Scenario("schedule", "", "", math.ceil(faults[-1].at_ms / 1000), faults)
     if name is not None and name not in SCENARIOS:
         raise Failure(

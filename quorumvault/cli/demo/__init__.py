@@ -28,7 +28,7 @@ from quorumvault_engines.inputs import InputError
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from chaos.process.control import Control
+    from chaos.control import Control
     from chaos.process.driver import ProcessDriver
     from quorumvault.cli.demo.folder import Wishes
     from quorumvault.cli.demo.page_server import PageServer
@@ -132,7 +132,8 @@ def demo(
     from quorumvault.cli.demo.faults import chosen, refusals
     from quorumvault.cli.demo.folder import Wishes
 
-    chosen(faults, refusals(wan or WanProfile.EUROPE, is_kept=root is not None))
+    place = root or Path(tempfile.gettempdir())
+    chosen(faults, refusals(wan or WanProfile.EUROPE, place, is_kept=root is not None))
     if stay and command is not None:
         raise Failure(
             "with --exec, the demo ends when the command does: leave out --stay", Exit.USAGE
@@ -194,14 +195,15 @@ async def _demo(
     stay: bool,
     page_server: PageServer | None,
 ) -> int:
+    from chaos.commands import Commands
+    from chaos.control import Control
     from chaos.driver import DriverError
-    from chaos.process.control import Control
     from quorumvault.cli.demo import faults, folder, story
     from quorumvault.local import pages
     from quorumvault.local.cluster import ClusterError
 
     continues = folder.has_vault(root)
-    signals = _signals_cancel()
+    signals = signals_cancel()
     closing = contextlib.AsyncExitStack()
     finished = False
     try:
@@ -213,12 +215,13 @@ async def _demo(
         closing.push_async_callback(cluster.stop)
         driver = faults.driver_for(cluster, wishes.faults, is_kept=is_kept)
         closing.push_async_callback(driver.stop)
-        control = closing.enter_context(contextlib.closing(Control(driver)))
+        control = closing.enter_context(contextlib.closing(Control(Commands(driver))))
         with failing({InputError: Exit.CONFLICT}):
             pages.allow_origins(cluster, page_server.origins if page_server else ())
         print_message("  starting five nodes")
         cluster.control = control.name
         await driver.start_on(cluster)
+        faults.chosen(wishes.faults, driver.impossible)  # A node may have ignored a library.
         cluster.connection_copy = connection_file
         cluster.write_connection()
         if command is not None:
@@ -267,11 +270,11 @@ def stop_signals() -> tuple[signal.Signals, ...]:
     return (signal.SIGTERM,) if is_ignored else (signal.SIGTERM, signal.SIGHUP)
 
 
-def _signals_cancel() -> list[int]:
+def signals_cancel() -> list[int]:
     """Let these signals and Ctrl-C cancel this task; returns the list of signals received."""
     main = asyncio.current_task()
     if main is None:
-        raise RuntimeError("the demo runs inside a task")
+        raise RuntimeError("only a task can be cancelled")
     signals: list[int] = []
 
     def cancel(number: int) -> None:

@@ -4,31 +4,30 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from chaos import faults as f
-from chaos.driver import tag
+from chaos.driver import unsupported
+from chaos.faults import Need
 from chaos.notation import KINDS
 from chaos.process.driver import ProcessDriver
-from chaos.process.equipment import impossible
+from chaos.process.equipment import unmet_needs
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.output import print_message
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
     from quorumvault.local.cluster import ProcessCluster
 
-NOT_WHEN_KEPT: Final = (
-    *(f.PowerCut, f.DiskFull, f.DiskFreed, f.DiskCopied, f.DiskRestored, f.ByteFlipped),
-    *(f.HsmGone, f.HsmBack, f.Replace, f.LookupSlow),
-)
-"""These faults mount, exchange, damage or delete a disk or token, or rewrite the settings."""
+KEPT: Final = "it changes the files of a vault that --root keeps; use a demo without --root"
 
 
-def refusals(wan: str, *, is_kept: bool) -> dict[str, str]:
-    """Return why each fault that this demo cannot take is refused."""
-    kept = "it changes the files of a vault that --root keeps; use a demo without --root"
-    return impossible(wan) | {tag(kind): kept for kind in NOT_WHEN_KEPT if is_kept}
+def refusals(wan: str, folder: Path, *, is_kept: bool) -> dict[str, str]:
+    """Return why each fault that a demo in this folder cannot take is refused."""
+    kept = {Need.DISPOSABLE_FILES: KEPT} if is_kept else {}
+    return unsupported(kept | unmet_needs(wan, folder))
 
 
-def chosen(text: str, refused: dict[str, str]) -> frozenset[str]:
+def chosen(text: str, refused: Mapping[str, str]) -> frozenset[str]:
     """Return the faults that --faults names."""
     names = frozenset(text.replace(",", " ").split())
     if names == {"all"}:
@@ -46,7 +45,7 @@ def chosen(text: str, refused: dict[str, str]) -> frozenset[str]:
 
 def driver_for(cluster: ProcessCluster, text: str, *, is_kept: bool) -> ProcessDriver:
     """Return the driver that will own the nodes of this vault."""
-    refused = refusals(cluster.profile, is_kept=is_kept)
+    refused = refusals(cluster.profile, cluster.root, is_kept=is_kept)
     driver = ProcessDriver(
         cluster.root,
         wan=cluster.profile,

@@ -1,0 +1,216 @@
+"""The faults of one vault: when each took effect, and which are still in force.
+
+The drivers derive the state of each link and node from all faults in force, so that the end of one
+fault does not undo another. This module never asks a node whether it is ready, so a vault cannot
+excuse its own outage.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, field
+from itertools import permutations
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from chaos import faults as f
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Collection, Iterator
+
+EXIT_NS: Final = 5_000_000_000
+"""A node that a fault has doomed may need this long to exit, even if the fault ends meanwhile."""
+
+_Fault = TypeVar("_Fault", bound=f.Kind)
+
+
+@dataclass(eq=False)
+class Injected:
+    """One fault that has taken effect. The times are monotonic, as in the history."""
+
+    fault: f.Fault
+    began_ns: int = field(default_factory=time.monotonic_ns)
+    ended_ns: int | None = None
+    is_on: bool = True
+    """A flap is off while its node is connected."""
+    _ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def is_in_force(self) -> bool:
+        """Whether it has not ended yet."""
+        return self.ended_ns is None
+
+    @property
+    def is_a_break(self) -> bool:
+        """Whether it does more than end another fault."""
+        return self.fault.lasts is not f.Lasts.NEVER and not self.fault.is_neutral
+
+    def took_effect(self) -> None:
+        """Correct the beginning of a fault that has needed some time to take effect."""
+        self.began_ns = self.ended_ns or time.monotonic_ns()
+
+    def end(self) -> None:
+        """End the fault, unless it has ended before."""
+        self.ended_ns = self.ended_ns or time.monotonic_ns()
+        self._ended.set()
+
+    async def outlasts(self, ms: int) -> bool:
+        """Wait this long, or until the fault ends; returns whether it is still in force."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ms / 1000):
+                await self._ended.wait()
+        return self.is_in_force
+
+
+class ActiveFaults:
+    """The faults of one vault."""
+
+    def __init__(self) -> None:
+        self.injected: list[Injected] = []
+        """Every fault so far, in order."""
+        self._in_force: list[Injected] = []
+
+    @property
+    def in_force(self) -> list[Injected]:
+        """The faults that have not ended, in order."""
+        self._in_force = [each for each in self._in_force if each.is_in_force]
+        return list(self._in_force)
+
+    def add(self, fault: f.Fault) -> Injected:
+        """Note a fault that takes effect now, and end the faults that it ends."""
+        for each in self.in_force:
+            if _ends(fault, each.fault):
+                each.end()
+        added = Injected(fault)
+        self.injected.append(added)
+        self._in_force.append(added)
+        if not added.is_a_break:
+            added.end()
+        if isinstance(fault, f.ClockJump):
+            self._end_jumps_that_cancel_out(fault.node)
+        return added
+
+    def _end_jumps_that_cancel_out(self, node: int) -> None:
+        if sum(each.ms for each in self.of_kind(f.ClockJump, node)) == 0:
+            for each in self.of_node(node):
+                if isinstance(each.fault, f.ClockJump):
+                    each.end()
+
+    @contextlib.contextmanager
+    def playing(self, fault: f.Fault) -> Iterator[Injected]:
+        """Note a fault that is in force until the block ends, or until the vault is healed."""
+        added = self.add(fault)
+        try:
+            yield added
+        finally:
+            added.end()
+
+    def of_node(self, node: int) -> list[Injected]:
+        """The faults in force that name this node alone."""
+        return [each for each in self.in_force if f.node_of(each.fault) == node]
+
+    def of_kind(self, kind: type[_Fault], node: int | None = None) -> list[_Fault]:
+        """The faults in force of one kind, for one node or for all."""
+        found = self.in_force if node is None else self.of_node(node)
+        return [each.fault for each in found if isinstance(each.fault, kind) and each.is_on]
+
+    def end_of_node(self, node: int, *lasting: f.Lasts) -> None:
+        """End those faults of a node that last this long."""
+        for each in self.of_node(node):
+            if each.fault.lasts in lasting:
+                each.end()
+
+    def node_starts(self, node: int) -> None:
+        """End the faults that belonged to the node's last process, or kept the node down."""
+        self.end_of_node(node, f.Lasts.UNTIL_START, f.Lasts.UNTIL_EXIT)
+
+    def cuts(self, members: Collection[int]) -> frozenset[tuple[int, int]]:
+        """The directions between these members that are cut, as (sender, receiver)."""
+        one_way = {(each.sender, each.receiver) for each in self.of_kind(f.Cut)}
+        flapping = {each.node for each in self.of_kind(f.Flap)}
+        splits = [f.placed(each.sides, members) for each in self.of_kind(f.Partition)]
+        return frozenset(
+            pair
+            for pair in permutations(members, 2)
+            if pair in one_way
+            or not flapping.isdisjoint(pair)
+            or any(not any(side.issuperset(pair) for side in sides) for sides in splits)
+        )
+
+    def leaves_quorum(self, members: Collection[int], dead: Collection[int]) -> bool:
+        """Whether some node can still talk with enough others for a majority."""
+        away = {
+            f.node_of(each.fault)
+            for each in self.in_force
+            if each.fault.takes_node_away
+            and each.fault.lasts in (f.Lasts.UNTIL_EXIT, f.Lasts.UNTIL_ENDED)
+        }
+        able, cuts = set(members) - away - set(dead), self.cuts(members)
+        return any(
+            sum(cuts.isdisjoint([(hub, node), (node, hub)]) for node in able)
+            >= len(members) - f.MAX_AWAY
+            for hub in able
+        )
+
+    def excuse(self, node: int, code: int, started_ns: int) -> str:
+        """The fault that explains why a process of the node, started then, has just exited."""
+        recently = time.monotonic_ns() - EXIT_NS
+        for each in reversed(self.injected):
+            if f.node_of(each.fault) == node and code in each.fault.exits:
+                since = started_ns if each.fault.is_permanent else max(started_ns, recently)
+                if each.ended_ns is None or each.ended_ns > since:
+                    return f.kind(each.fault)
+        return ""
+
+    async def flap(self, fault: f.Flap, set_links: Callable[[], Awaitable[None]]) -> str:
+        """Play a flap. The driver's `set_links` must put `cuts` into effect."""
+        rounds = 0
+        try:
+            with self.playing(fault) as flap:
+                while rounds < fault.times and flap.is_in_force:
+                    rounds += 1
+                    for flap.is_on in (True, False):
+                        await set_links()
+                        await flap.outlasts(fault.every_ms)
+        finally:
+            await set_links()
+        return f"disconnected {rounds} times"
+
+    async def restart_loop(
+        self, fault: f.RestartLoop, turn: asyncio.Lock, restart: Callable[[], Awaitable[object]]
+    ) -> str:
+        """Play a restart loop. It leaves out the rounds that would undo a later kill or pause."""
+        restarts = 0
+        with self.playing(fault) as loop:
+            for _ in range(fault.times):
+                async with turn:
+                    if loop.is_in_force and not self._is_held_since(fault.node, loop.began_ns):
+                        await restart()
+                        restarts += 1
+                if not await loop.outlasts(fault.every_ms):
+                    break
+        return f"killed and started {restarts} times"
+
+    def _is_held_since(self, node: int, since_ns: int) -> bool:
+        return any(
+            each.began_ns > since_ns
+            and each.fault.lasts in (f.Lasts.UNTIL_START, f.Lasts.UNTIL_EXIT)
+            for each in self.of_node(node)
+        )
+
+
+def _ends(later: f.Fault, earlier: f.Fault) -> bool:
+    if isinstance(later, f.Heal):
+        return True
+    if f.node_of(later) != f.node_of(earlier):
+        return isinstance(later, f.Replace) and _is_link_of(earlier, later.node)
+    if isinstance(later, f.Replace):
+        return True
+    if later.lasts is f.Lasts.UNTIL_START and earlier.lasts is f.Lasts.UNTIL_EXIT:
+        return True
+    return f.kind(earlier) in later.ends
+
+
+def _is_link_of(fault: f.Fault, node: int) -> bool:
+    return isinstance(fault, f.Cut) and node in (fault.sender, fault.receiver)

@@ -1,0 +1,176 @@
+"""The driver for the Compose stack that somebody is running, which outlives the driver.
+
+Docker itself knows which containers are stopped, paused or unplugged, so a later command can end
+those faults. Only the cuts need a file, because a container loses its rules when it stops.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import tempfile
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import aiohttp
+import msgspec
+
+from chaos import faults as f
+from chaos.docker.driver import POLL_S, START_S, ContainerDriver
+from chaos.docker.network import why_no_cut
+from chaos.docker.running_stack import RunningStack, project_of, require_docker
+from chaos.driver import DriverError, FaultRefusedError, refuse_unless_supported, unsupported
+from cluster.types import NodeId
+from node.monitoring.verdict import Silent
+from quorumvault.admin.client import AdminClient
+from quorumvault.local.cluster import answers
+from quorumvault_engines.durable_file import replace_file
+from quorumvault_engines.text import shell_word
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Mapping
+
+    from chaos.docker.network import Cuts
+    from cluster.membership.cluster_file import ClusterFile
+
+NOT_ON_A_STACK: Final = {
+    f.Need.NEW_NODE: "it destroys a node's volumes; run 'make replace' yourself, or use LocalVault",
+    f.Need.DISPOSABLE_FILES: "it would change a volume of your stack; use LocalVault",
+}
+CUTS_FOLDER: Final = Path("/run")
+"""Only root makes cuts and writes here, everybody can read it, and a boot clears it."""
+
+
+class _SavedCuts(msgspec.Struct, frozen=True):
+    containers: frozenset[str]
+    """The cuts are void once all of these have been removed."""
+    cuts: frozenset[tuple[int, int]]
+
+
+@contextlib.asynccontextmanager
+async def attached(folder: Path, environment: Mapping[str, str]) -> AsyncIterator[ComposeDriver]:
+    """Reserve the stack of this folder `deploy`, and yield a driver that is not started yet.
+
+    Raises:
+        FaultRefusedError: there is no such stack, or somebody else has reserved it.
+    """
+    project = project_of(folder, environment)
+    await require_docker()
+    with (
+        socket.socket(socket.AF_UNIX) as lock,
+        tempfile.TemporaryDirectory(prefix="quorumvault-compose-") as root,
+    ):
+        try:  # An abstract name is the same for all users, and is free as soon as its owner ends.
+            lock.bind(f"\0quorumvault-chaos-{project}")
+        except OSError as error:
+            raise FaultRefusedError(
+                f"another test or 'chaos inject' is breaking the stack {project!r}: wait until it "
+                "has ended, and run such tests one after the other"
+            ) from error
+        driver = ComposeDriver(RunningStack(Path(root), folder, project))
+        try:
+            yield driver
+        finally:
+            await driver.stop()
+
+
+class ComposeDriver(ContainerDriver):
+    """See `chaos.driver.CommandedDriver`. It neither creates nor removes anything of the stack."""
+
+    excuse_for_signals = "a Docker command"
+    witnesses = None
+
+    def __init__(self, stack: RunningStack) -> None:
+        super().__init__(stack, stack.connection_file)
+        self.stack = stack
+        self.impossible = {**self.impossible, **unsupported(NOT_ON_A_STACK)}
+        self._cuts_file = CUTS_FOLDER / f"quorumvault-{stack.project}.cuts"
+        self._heal_command = (
+            f"QUORUMVAULT_PROJECT={stack.project} quorumvault chaos inject --compose "
+            f"{shell_word(stack.folder)} heal"
+        )
+
+    @property
+    def cluster_file(self) -> ClusterFile:
+        """The vault's settings."""
+        return self.stack.cluster_file
+
+    @property
+    def wan(self) -> str:
+        """The profile of the simulated WAN, or `none`."""
+        return self.stack.wan
+
+    async def start(self) -> None:
+        """Take over the stack with the faults that earlier commands have left in force."""
+        self.stack.logs_since = time.time()
+        await self.stack.refresh()
+        self._operator.drained.update(self.nodes)
+        if cuts := self._saved_cuts():
+            if why_no_cut():
+                raise FaultRefusedError(
+                    f"links of the stack {self.stack.project!r} are cut, and only root can keep or "
+                    f"end that: run 'sudo {self._heal_command}'"
+                )
+            self._network.applied = cuts
+            for sender, receiver in sorted(cuts):
+                self.faults.add(f.Cut(NodeId(sender), NodeId(receiver)))
+        await self._begin_watching()
+
+    def _saved_cuts(self) -> Cuts:
+        try:
+            saved = msgspec.json.decode(self._cuts_file.read_bytes(), type=_SavedCuts)
+        except FileNotFoundError:
+            return frozenset()
+        return saved.cuts if saved.containers & self.stack.container_ids else frozenset()
+
+    def _remember(self, cuts: Cuts) -> None:
+        if cuts:
+            saved = _SavedCuts(self.stack.container_ids, cuts)
+            replace_file(self._cuts_file, msgspec.json.encode(saved), mode=0o644)
+        else:
+            self._cuts_file.unlink(missing_ok=True)
+
+    async def require_no_faults(self) -> None:
+        """Raise FaultRefusedError if a killed test or a person has left a fault in force."""
+        found = ["links are cut"] if self._network.applied else []
+        for node, container in (await self.stack.inspect_all()).items():
+            states = {
+                "stopped": not container.state.running,
+                "paused": container.state.paused,
+                "unplugged": not self.stack.is_plugged(container),
+            }
+            found += [f"node {node} is {state}" for state, holds in states.items() if holds]
+        if not found:
+            client = AdminClient.from_connection(self.connection_file)
+            for node, status in (await asyncio.to_thread(client.statuses)).items():
+                if not isinstance(status, Silent) and status.draining:
+                    found.append(f"node {node} is drained")
+        if found:
+            raise FaultRefusedError(
+                f"the stack {self.stack.project!r} is not whole ({', '.join(found)}): if no other "
+                f"test is using it, run '{self._heal_command}'"
+            )
+
+    async def notice_changes(self) -> None:
+        """Follow what a person or a script has done, such as `make replace` or `make roll`."""
+        for node, container in (await self.stack.refresh()).items():
+            if container.state.running and not self._turns[node].locked():
+                self.faults.end_of_node(node, f.Lasts.UNTIL_START)
+        await self._network.set_links()
+
+    def require(self, fault: f.Fault) -> None:
+        """See `chaos.driver.CommandedDriver.require`."""
+        refuse_unless_supported(self, fault)
+
+    async def until_listening(self, node: int) -> None:
+        """See `chaos.driver.CommandedDriver.until_listening`."""
+        url = self.stack.ready_url(node).replace("/readyz", "/livez")
+        deadline = time.monotonic() + START_S
+        async with aiohttp.ClientSession() as session:
+            while not await answers(session, url):
+                if time.monotonic() > deadline:
+                    line = await asyncio.to_thread(self.stack.last_line, node)
+                    raise DriverError(f"node {node} does not answer: {line}")
+                await asyncio.sleep(POLL_S)

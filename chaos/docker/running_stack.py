@@ -1,0 +1,157 @@
+"""Finds the stack that `make up` or plain Compose has started from a folder `deploy`.
+
+Everything comes from Docker, so it works without `deploy/run`, and under sudo. Only the stack for
+trying has services named node-1 to node-5 and a ceremony; a site of a real vault has neither.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import urlsplit
+
+from chaos.docker.containers import (
+    NO_DOCKER,
+    PROJECT_LABEL,
+    SEATS,
+    Containers,
+    inspect,
+    names_in,
+    run,
+)
+from chaos.driver import DriverError, FaultRefusedError
+from cluster.membership.cluster_file import ClusterFile, load
+from quorumvault_engines.durable_file import replace_file
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from chaos.docker.containers import Container
+
+DEFAULT_PROJECT: Final = "quorumvault"
+CEREMONY: Final = "/root/ceremony"
+"""Where every node's container has the volume `ceremony`."""
+_PROJECT: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
+_NAME_IN_ENV_FILE: Final = re.compile(
+    r"""^\s*(?:export\s+)?COMPOSE_PROJECT_NAME\s*=[ \t]*['"]?([^\s'"]*)""", re.MULTILINE
+)
+
+
+def project_of(folder: Path, environment: Mapping[str, str]) -> str:
+    """The project that `make` chooses for this folder; raises FaultRefusedError."""
+    if not all((folder / name).is_file() for name in ("docker-compose.yml", "compose.sh")):
+        raise FaultRefusedError(
+            f"{folder} has no stack for tests: name the folder deploy of the clone in which you "
+            "ran 'make up'. The site of a real vault takes no faults"
+        )
+    file = folder / ".env"
+    text = file.read_text("utf-8-sig", "replace") if file.exists() else ""
+    given = (environment.get(name, "") for name in ("QUORUMVAULT_PROJECT", "COMPOSE_PROJECT_NAME"))
+    names = (*map(str.strip, given), *_NAME_IN_ENV_FILE.findall(text)[-1:])
+    project = next(filter(None, names), DEFAULT_PROJECT)
+    if not _PROJECT.fullmatch(project):
+        raise FaultRefusedError(
+            f"{project[:70]!r} is no name of a Compose project: correct QUORUMVAULT_PROJECT or "
+            "COMPOSE_PROJECT_NAME"
+        )
+    return project
+
+
+async def require_docker() -> None:
+    """Raise FaultRefusedError unless Docker's daemon answers."""
+    if shutil.which("docker") is None:
+        raise FaultRefusedError(NO_DOCKER)
+    try:
+        await run(["docker", "version"])
+    except DriverError as error:
+        raise FaultRefusedError(
+            "the Docker daemon does not answer: start it (systemctl start docker), or join the "
+            "group docker"
+        ) from error
+
+
+class RunningStack(Containers):
+    """The containers of somebody's stack. Call `refresh` first.
+
+    Args:
+        root: an existing, private folder for a copy of the clients' files.
+        folder: the stack's folder `deploy`.
+        project: the name of its project.
+    """
+
+    cluster_file: ClusterFile
+
+    def __init__(self, root: Path, folder: Path, project: str) -> None:
+        super().__init__(root, project, net="", ports="")
+        self.folder = folder
+        self.connection_file = root / "connection.json"
+        self.control: str | None = None
+        """The socket that takes commands, for the connection file."""
+        self.container_ids: frozenset[str] = frozenset()
+
+    def log(self, node: int) -> Path:
+        """The log of a node, at the place where a demo has it."""
+        return self.root / f"node-{node}" / "node.log"
+
+    async def refresh(self) -> dict[int, Container]:
+        """Return the container of each node, and read the vault's files again if one is new.
+
+        Raises:
+            FaultRefusedError: the project is no complete stack of this folder.
+        """
+        found = await inspect(*await names_in(self.project))
+        services = {each.config.labels.get("com.docker.compose.service"): each for each in found}
+        self._require_stack(services)
+        by_seat = {seat: services[f"node-{seat}"] for seat in SEATS}
+        words = (services["wan"].config.cmd or []) if "wan" in services else []
+        self.wan = words[1] if words[:1] == ["--profile"] else "none"
+        if (ids := frozenset(each.id for each in by_seat.values())) != self.container_ids:
+            await self._copy_files(by_seat[1])
+            self.container_ids = ids
+        return {node: by_seat[seat] for node, seat in self.seats.items()}
+
+    def _require_stack(self, services: Mapping[str | None, Container]) -> None:
+        missing = [f"node-{seat}" for seat in SEATS if f"node-{seat}" not in services]
+        if len(missing) == len(SEATS):
+            raise FaultRefusedError(
+                f"the Compose project {self.project!r} has no stack of five nodes: run 'make up' "
+                f"in {self.folder.parent}, or choose another project with COMPOSE_PROJECT_NAME"
+            )
+        homes = {x.config.labels.get(f"{PROJECT_LABEL}.working_dir", "") for x in services.values()}
+        if all(os.path.isdir(each) and not self.folder.samefile(each) for each in homes):  # noqa: PTH112 - never raises
+            raise FaultRefusedError(
+                f"the stack {self.project!r} was started from {min(homes)}, and not from "
+                f"{self.folder}: name that folder, or choose another project with "
+                "COMPOSE_PROJECT_NAME"
+            )
+        if missing:
+            raise FaultRefusedError(
+                f"the stack {self.project!r} has no container {missing[0]}: run 'make up', or "
+                "'make replace' if its volumes are lost"
+            )
+
+    async def _copy_files(self, container: Container) -> None:
+        """Docker can copy from a container that is stopped, too. The recovery words stay there."""
+        clients, cluster = self.root / "clients", self.root / "cluster.json"
+        try:
+            await run(["docker", "cp", f"{container.id}:{CEREMONY}/clients/.", str(clients)])
+            await run(
+                ["docker", "cp", f"{container.id}:{CEREMONY}/cluster/cluster.json", str(cluster)]
+            )
+        except DriverError as error:
+            raise FaultRefusedError(
+                f"the keys of the stack {self.project!r} cannot be read from its volume 'ceremony':"
+                f" run 'make up' ({error})"
+            ) from error
+        self.cluster_file = load(cluster)
+        self.seats = {each.id: each.seat for each in self.cluster_file.nodes}
+        self.net = self.cluster_file.nodes[0].peer.rsplit(".", 2)[0]
+        text = (clients / "connection.json").read_text("utf-8")
+        content: dict[str, Any] = json.loads(text.replace('"./', json.dumps(f"{clients}/")[:-1]))
+        self.ports = str(urlsplit(content["endpoints"][0]["url"]).port)[0]
+        content |= {"control": self.control} if self.control else {}
+        replace_file(self.connection_file, json.dumps(content, indent=2).encode(), mode=0o600)

@@ -1,0 +1,129 @@
+"""The load of a test: the clients and checks of a chaos run, while the test injects the faults."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections import Counter
+from typing import TYPE_CHECKING, Final
+
+from chaos import faults as f
+from chaos.exposure import calls_between, exposure
+from chaos.gaps import Gaps
+from chaos.notation import spell
+from chaos.page.document import Section
+from chaos.report import as_text
+from chaos.run import LEAST_LIMIT, Run, RunPlan
+from chaos.timeline import duration
+from quorumvault._load_report import FaultReport, LoadReport
+from quorumvault_engines.inputs import InputError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping
+
+    from chaos.driver import CommandedDriver
+    from chaos.report import RunReport
+
+PHONES: Final = 6
+LEAST_OPERATIONS: Final = 12
+"""Each phone does this many, so that even a short test checks something."""
+SECOND_NS: Final = 1_000_000_000
+LEAST_FAULT_NS: Final = 5 * SECOND_NS
+"""Long enough for an election, and for calls to the new leader."""
+LONGEST_HOLD_NS: Final = 10 * SECOND_NS
+POLL_S: Final = 0.2
+
+
+class Load:
+    """One load on a running vault; raises InputError if the vault cannot take one.
+
+    Args:
+        driver: a started driver.
+        audit_after: for each node, the last line of its audit trail that is not judged.
+    """
+
+    def __init__(self, driver: CommandedDriver, audit_after: Mapping[int, int]) -> None:
+        file, seed = driver.cluster_file, secrets.randbits(31)
+        if file.limit < LEAST_LIMIT:
+            raise InputError(f"a load needs a vault with a limit of at least {LEAST_LIMIT} guesses")
+        plan = RunPlan(
+            name="load",
+            seed=seed,
+            schedule=(),
+            seconds=0,
+            wan=driver.wan,
+            clients=PHONES,
+            shards=file.shards,
+            limit=file.limit,
+            grace_s=file.grace_s,
+            account_prefix=f"load-{seed}-",
+            least_operations=LEAST_OPERATIONS,
+            audit_after=audit_after,
+        )
+        self.run = Run(driver, plan)
+        self._faults = driver.faults
+        self._held_ns = 0
+
+    async def go(self, block: Callable[[], Awaitable[None]]) -> LoadReport:
+        """Run the clients during `block` and while its last faults are held, and judge them."""
+
+        async def block_and_hold() -> None:
+            await block()
+            ended_ns = time.monotonic_ns()
+            while self._held_ns < LONGEST_HOLD_NS and not self._has_met_all_faults():
+                await asyncio.sleep(POLL_S)
+                self._held_ns = time.monotonic_ns() - ended_ns
+
+        return self._report(await self.run.go(block_and_hold))
+
+    def _has_met_all_faults(self) -> bool:
+        now_ns = time.monotonic_ns()
+        for each in self._faults.in_force:
+            began_ns = max(each.began_ns, self.run.began_ns)
+            if now_ns - began_ns < LEAST_FAULT_NS:
+                return False
+            calls = calls_between(self.run.crowd.history.events, began_ns, now_ns)
+            if not exposure(each, calls, began_ns, now_ns).calls:
+                return False
+        return True
+
+    def _report(self, found: RunReport) -> LoadReport:
+        crowd, begin_ns, end_ns = self.run.crowd, self.run.began_ns, self.run.stopped_ns
+        calls = calls_between(crowd.history.events, begin_ns, end_ns)
+        faults: list[FaultReport] = []
+        unmet: list[str] = []
+        for each in sorted(self._faults.injected, key=lambda each: each.began_ns):
+            if each.is_a_break and each.began_ns < end_ns and (each.ended_ns or end_ns) > begin_ns:
+                met = exposure(each, calls, begin_ns, end_ns)
+                began_s, lasted_s = _s(met.began_ns - begin_ns), _s(met.ended_ns - met.began_ns)
+                faults.append(FaultReport(spell(each.fault), began_s, lasted_s, met.calls))
+                if not met.calls and each.fault.lasts is not f.Lasts.WHILE_PLAYED:
+                    unmet.append(
+                        f"No call of the load met the fault '{faults[-1].fault}', which ended after"
+                        f" {duration(lasted_s * 1000)}. Keep it in force for longer."
+                    )
+        gap_ms = Gaps(crowd.history.events, crowd.shards, end_ns, begin_ns).longest_ms(
+            begin_ns, end_ns
+        )
+        results = dict(Counter(each.result for each in calls).most_common())
+        shown = [
+            f"{len(calls)} requests in all; the longest gap in service was {duration(gap_ms)}",
+            *(f"{x.fault}: {x.calls} requests in {duration(x.lasted_s * 1000)}" for x in faults),
+            *unmet,
+        ]
+        return LoadReport(
+            calls=len(calls),
+            results=results,
+            longest_gap_s=gap_ms / 1000,
+            faults=tuple(faults),
+            held_s=_s(self._held_ns),
+            unmet=tuple(unmet),
+            skipped_checks=found.skipped_checks,
+            violations=found.violations,
+            text=as_text(found, self.run.timeline(), Section("What the load has met", shown)),
+        )
+
+
+def _s(ns: int) -> float:
+    return round(ns / SECOND_NS, 3)
