@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from chaos import faults as f
-from chaos.checkers.operations import pair
+from chaos.timeline import NO_ANSWER
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 MET_NS: Final = 500_000_000
 """A call that has waited this long during a fault has met it, even if it ends later."""
-NO_ANSWER: Final = ("unreachable", "lost")
+LONGEST_NS: Final = 60_000_000_000
+"""No call takes this long, and neither does the start of a node."""
 
 
 @dataclass(frozen=True)
@@ -47,28 +48,39 @@ def calls_between(history: Sequence[Event], begin_ns: int, end_ns: int) -> list[
     first, last = (
         bisect_left(history, at, key=lambda each: each.t_ns) for at in (begin_ns, end_ns)
     )
-    return [
-        Call(each.call.node, each.call.t_ns, end_ns, "lost")
-        if each.answer is None
-        else Call(each.call.node, each.call.t_ns, each.answer.t_ns, each.answer.code or "ok")
-        for each in pair(history[first:last])[0]
-    ]
+    calls: list[Call] = []
+    open_calls: dict[int, Event] = {}
+    for event in history[first:last]:
+        if event.phase == "invoke":
+            open_calls[event.client] = event
+        elif sent := open_calls.pop(event.client, None):
+            calls.append(Call(sent.node, sent.t_ns, event.t_ns, event.code or "ok"))
+    calls += (Call(sent.node, sent.t_ns, end_ns, "lost") for sent in open_calls.values())
+    return sorted(calls, key=lambda each: each.began_ns)
 
 
-def exposure(injected: Injected, calls: Sequence[Call], begin_ns: int, end_ns: int) -> Exposure:
-    """How the calls between these times have met a fault."""
-    affected = _affected(injected.fault, {each.node for each in calls})
-    theirs = [each for each in calls if each.node in affected]
-    began_ns, ended_ns = max(injected.began_ns, begin_ns), injected.ended_ns or end_ns
+def exposure(
+    injected: Injected, calls: Sequence[Call], nodes: Collection[int], during: tuple[int, int]
+) -> Exposure:
+    """How the calls to these nodes, in the order of their beginning, have met a fault."""
+    affected = _affected(injected.fault, nodes)
+    began_ns, ended_ns = max(injected.began_ns, during[0]), injected.ended_ns or during[1]
     if injected.fault.lasts is f.Lasts.UNTIL_START:  # The node is away until it listens again.
-        served = (x for x in theirs if x.began_ns > ended_ns and x.result not in NO_ANSWER)
-        ended_ns = min((each.began_ns for each in served), default=ended_ns)
+        later = _beginning(calls, ended_ns, ended_ns + LONGEST_NS)
+        answered = (x.began_ns for x in later if x.node in affected and x.result not in NO_ANSWER)
+        ended_ns = next(answered, ended_ns)
     met = sum(
         min(each.ended_ns, ended_ns) - max(each.began_ns, began_ns)
         >= min(each.ended_ns - each.began_ns, MET_NS)
-        for each in theirs
+        for each in _beginning(calls, began_ns - LONGEST_NS, ended_ns)
+        if each.node in affected
     )
     return Exposure(began_ns, ended_ns, met)
+
+
+def _beginning(calls: Sequence[Call], begin_ns: int, end_ns: int) -> Sequence[Call]:
+    first, last = (bisect_left(calls, at, key=lambda x: x.began_ns) for at in (begin_ns, end_ns))
+    return calls[first:last]
 
 
 def _affected(fault: f.Fault, nodes: Collection[int]) -> Collection[int]:

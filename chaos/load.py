@@ -62,7 +62,7 @@ class Load:
             audit_after=audit_after,
         )
         self.run = Run(driver, plan)
-        self._faults = driver.faults
+        self._driver = driver
         self._held_ns = 0
 
     async def go(self, block: Callable[[], Awaitable[None]]) -> LoadReport:
@@ -75,27 +75,28 @@ class Load:
                 await asyncio.sleep(POLL_S)
                 self._held_ns = time.monotonic_ns() - ended_ns
 
-        return self._report(await self.run.go(block_and_hold))
+        return await asyncio.to_thread(self._report, await self.run.go(block_and_hold))
 
     def _has_met_all_faults(self) -> bool:
         now_ns = time.monotonic_ns()
-        for each in self._faults.in_force:
+        for each in self._driver.faults.in_force:
             began_ns = max(each.began_ns, self.run.began_ns)
             if now_ns - began_ns < LEAST_FAULT_NS:
                 return False
             calls = calls_between(self.run.crowd.history.events, began_ns, now_ns)
-            if not exposure(each, calls, began_ns, now_ns).calls:
+            if not exposure(each, calls, self._driver.nodes, (began_ns, now_ns)).calls:
                 return False
         return True
 
     def _report(self, found: RunReport) -> LoadReport:
         crowd, begin_ns, end_ns = self.run.crowd, self.run.began_ns, self.run.stopped_ns
         calls = calls_between(crowd.history.events, begin_ns, end_ns)
+        nodes = {each.node for each in calls}
         faults: list[FaultReport] = []
         unmet: list[str] = []
-        for each in sorted(self._faults.injected, key=lambda each: each.began_ns):
+        for each in sorted(self._driver.faults.injected, key=lambda each: each.began_ns):
             if each.is_a_break and each.began_ns < end_ns and (each.ended_ns or end_ns) > begin_ns:
-                met = exposure(each, calls, begin_ns, end_ns)
+                met = exposure(each, calls, nodes, (begin_ns, end_ns))
                 began_s, lasted_s = _s(met.began_ns - begin_ns), _s(met.ended_ns - met.began_ns)
                 faults.append(FaultReport(spell(each.fault), began_s, lasted_s, met.calls))
                 if not met.calls and each.fault.lasts is not f.Lasts.WHILE_PLAYED:

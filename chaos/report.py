@@ -157,13 +157,14 @@ def as_text(report: RunReport, timeline: Timeline, *more: Section) -> str:
 
 def _details(report: RunReport) -> list[tuple[str, str]]:
     workers = f", workers {','.join(map(str, report.workers))}" if report.workers else ""
+    shares = f"{report.shares_given} given, {report.shares_refused} refused"
     return [
         ("Vault", f"driver {report.driver}, WAN {report.wan}, shards {report.shards}{workers}"),
         ("Load", f"{report.seconds:.0f} s, clients {report.clients}, guess limit {report.limit}"),
         ("Kinds of faults", _pairs(report.faults)),
         ("Guesses", f"{report.attempts} sent, {report.proofs} proofs of a password accepted"),
         ("Guess requests", _pairs({CHARGES.get(k, k): n for k, n in report.charges.items()})),
-        ("Key shares", f"{report.shares_given} given, {report.shares_refused} refused"),
+        ("Key shares", shares if report.shares_given else "none recorded"),
         ("Error codes", _pairs(report.codes)),
         ("Audit events", _pairs(report.audit)),
     ]
@@ -173,7 +174,7 @@ def as_page(report: RunReport, timeline: Timeline) -> Page:
     """The report for the HTML file."""
     tone: Tone = "ok" if report.good else "bad"
     faults = [_mark(each) for each in report.done]
-    evaluated = f"Guesses evaluated: {report.evaluated:,}"
+    evaluated = f"Guesses evaluated: {report.evaluated:,}" if report.shares_given else ""
     return Page(
         title="Chaos run",
         about=f"{report.name}, seed {report.seed}, driver {report.driver}, WAN {report.wan}, "

@@ -23,6 +23,7 @@ jobs:
           - clients
           - compose
           - debian
+          - compose-chaos
           - compose-upgrade
           - nodes
           - kubernetes

@@ -1,20 +1,177 @@
-"""Clients may wait without a limit only while the faults leave no quorum."""
+"""Which faults are in force, and what follows from them for links, exits and the quorum."""
 
 from __future__ import annotations
+
+import asyncio
+import time
+from itertools import permutations
 
 import pytest
 
 from chaos import faults as f
-from chaos.damage import Damage
-from chaos.notation import KINDS, read_schedule
+from chaos.active_faults import EXIT_NS, ActiveFaults
+from chaos.notation import KINDS, parse, read_schedule, spell
 from chaos.plan import random_schedule
 from chaos.scenarios import SCENARIOS
+from tests.chaos.test_notation import MEMBERS, example
+from tests.support.waiting import until
+
+
+def play(faults, fault):
+    """Note a fault as a driver has by the time its `apply` returns."""
+    added = faults.add(fault)
+    if isinstance(fault, f.Start | f.RestartLoop):
+        faults.node_starts(fault.node)
+    if fault.lasts is f.Lasts.WHILE_PLAYED:
+        added.end()
+
+
+def after(text) -> ActiveFaults:
+    faults = ActiveFaults()
+    for line in text.split("; "):
+        for fault in parse(line.split(), MEMBERS):
+            play(faults, fault)
+    return faults
+
+
+def in_force(faults) -> list[str]:
+    return [spell(each.fault) for each in faults.in_force]
+
+
+@pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
+def test_each_kind_says_how_long_it_lasts_and_ends_only_kinds_that_exist(kind):
+    assert "lasts" in vars(kind)
+    assert set(kind.ends) <= KINDS.keys()
+
+
+DOWN = "kill power-cut stop disk-fails torn-write disk-restored byte-flipped"
+OF_A_PROCESS = "pause drain"
+ENDED_BY = {
+    **dict.fromkeys(DOWN.split(), OF_A_PROCESS),
+    **dict.fromkeys(("start", "restart-loop"), f"{DOWN} {OF_A_PROCESS}"),
+    **{name: name for name in KINDS if "slow" in name or name in ("bad-wire", "clock-drift")},
+    "resume": "pause",
+    "undrain": "drain",
+    "plug": "unplug",
+    "disk-freed": "disk-full",
+    "hsm-back": "hsm-gone",
+    "partition": "partition cut",
+    "replace": " ".join(KINDS.keys() - {"partition", "slow-wire", "bad-wire"}),
+    "heal": " ".join(KINDS),
+}
+
+
+@pytest.mark.parametrize("later", KINDS)
+def test_a_fault_ends_only_the_faults_that_it_is_meant_to_end(later):
+    for earlier, kind in KINDS.items():
+        faults = after(" ".join(example(kind)))
+        for first in faults.in_force:
+            play(faults, *parse(example(KINDS[later]), MEMBERS))
+            assert first.is_in_force != (earlier in ENDED_BY.get(later, "").split()), earlier
+
+
+@pytest.mark.parametrize(
+    "later", [name for name in KINDS if "node" in KINDS[name].__struct_fields__]
+)
+def test_a_fault_of_one_node_ends_nothing_of_another(later):
+    faults = after("kill 4; pause 5; drain 3; hsm-gone 3; link-slow 3 ms=9; cut 3 4; partition 5")
+    before = faults.in_force
+    play(faults, *parse(example(KINDS[later]), MEMBERS))
+    assert all(each.is_in_force for each in before)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "disk-slow 1 ms=9; disk-slow 1 ms=0",
+        "hsm-slow 1 ms=9; hsm-slow 1 ms=0",
+        "link-slow 1 ms=9; link-slow 1 ms=0",
+        "lookup-slow 1 ms=9; lookup-slow 1 ms=0",
+        "clock-drift 1 rate=2; clock-drift 1 rate=1",
+        "clock-jump 1 ms=9; clock-jump 1 ms=-4; clock-jump 1 ms=-5",
+        "cut 1 2; partition 3; partition 1,2,3,4,5",
+    ],
+)
+def test_the_normal_value_leaves_nothing_in_force(text):
+    assert in_force(after(text.rpartition("; ")[0]))
+    assert in_force(after(text)) == []
+
+
+def isolated(node, members=MEMBERS):
+    return {pair for pair in permutations(members, 2) if node in pair}
+
+
+def test_the_cuts_follow_from_all_faults_and_from_the_present_members():
+    assert after("partition 1; cut 2 3").cuts(MEMBERS) == isolated(1) | {(2, 3)}
+    assert after("cut 2 3; partition 1; partition 2").cuts(MEMBERS) == isolated(2)
+    members = (1, 6, 3, 4, 5)
+    assert after("partition 1; cut 2 3; replace 2").cuts(members) == isolated(1, members)
+    assert after("partition 2; replace 2").cuts(members) == set()
+
+
+async def test_a_flap_adds_its_cuts_to_the_others_and_healing_ends_it_at_once():
+    faults, seen = after("partition 1"), []
+
+    async def set_links():
+        seen.append(faults.cuts(MEMBERS))
+
+    assert await faults.flap(f.Flap(2, 2, 0), set_links) == "disconnected 2 times"
+    both, one = isolated(1) | isolated(2), isolated(1)
+    assert seen == [both, one, both, one, one]
+    endless = asyncio.create_task(faults.flap(f.Flap(2, 9, 600_000), set_links))
+    await until(lambda: seen[-1] == both)
+    faults.add(f.Heal())
+    assert await endless == "disconnected 1 times"
+    assert seen[-1] == set()
+
+
+@pytest.mark.parametrize(("later", "restarts"), [(f.Kill(1), 1), (f.Pause(1), 1), (f.Kill(2), 3)])
+async def test_a_restart_loop_does_not_undo_a_later_fault(later, restarts):
+    faults = after("kill 1")
+
+    async def restart():
+        faults.node_starts(1)
+        faults.add(later)
+
+    seen = await faults.restart_loop(f.RestartLoop(1, 3, 0), asyncio.Lock(), restart)
+    assert seen == f"killed and started {restarts} times"
+
+
+@pytest.mark.parametrize(
+    ("text", "codes"),
+    [
+        ("disk-slow 1 ms=60000", {70}),
+        ("disk-slow 1 ms=800", set()),
+        ("disk-slow 2 ms=60000", set()),
+        ("disk-slow 1 ms=60000; kill 1; start 1", {70}),
+        ("disk-full 1", {70}),
+        ("disk-fails 1", {70}),
+        ("disk-fails 1; start 1", set()),
+        ("disk-restored 1", {8, 70}),
+        ("disk-restored 1; start 1", set()),
+        ("byte-flipped 1 where=0.5", {1, 8, 70}),
+        ("hsm-slow 1 ms=60000; hsm-gone 1; pause 1; partition 1; clock-jump 1 ms=9", set()),
+    ],
+)
+def test_only_the_declared_exits_of_a_fault_in_force_are_excused(text, codes):
+    faults = after(text)
+    assert {code for code in range(256) if faults.excuse(1, code, time.monotonic_ns())} == codes
+
+
+@pytest.mark.parametrize(
+    ("fault", "stays"), [("disk-full 1", ""), ("byte-flipped 1 where=0", "byte-flipped")]
+)
+def test_a_healed_fault_excuses_its_process_briefly_unless_it_is_permanent(fault, stays):
+    faults = after(f"{fault}; heal")
+    assert faults.excuse(1, 70, started_ns=0)
+    faults.injected[0].ended_ns -= EXIT_NS
+    assert faults.excuse(1, 70, started_ns=0) == stays
 
 
 def quorum_after_each(schedule) -> list[bool]:
-    damage, members, dead, found = Damage(), [1, 2, 3, 4, 5], set(), []
+    faults, members, dead, found = ActiveFaults(), [1, 2, 3, 4, 5], set(), []
     for planned in schedule:
-        damage.add(planned.fault, members)
+        play(faults, planned.fault)
         match planned.fault:
             case f.Replace(node):
                 members[members.index(node)] = max(members) + 1
@@ -24,7 +181,7 @@ def quorum_after_each(schedule) -> list[bool]:
                 dead.discard(node)
             case f.Heal():
                 dead.clear()
-        found.append(damage.leaves_quorum(members, dead))
+        found.append(faults.leaves_quorum(members, dead))
     return found
 
 

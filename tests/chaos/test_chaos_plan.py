@@ -8,8 +8,8 @@ import pytest
 
 from chaos import faults as f
 from chaos.driver import FaultRefusedError, refuse_unless_possible, tag
-from chaos.faults import KINDS, kind, placed
-from chaos.plan import DECK, MAX_AWAY, random_schedule, taken_away
+from chaos.faults import KINDS, MAX_AWAY, kind, placed
+from chaos.plan import DECK, random_schedule, taken_away
 from chaos.process.driver import ProcessDriver
 from chaos.scenarios import EVERYBODY, SCENARIOS, WHOLE
 

@@ -23,6 +23,7 @@ TWO_DEAD = ("--scenario", "two-dead")
         ((*TWO_DEAD, "--schedule", "faults.txt"), Exit.USAGE),
         ((*TWO_DEAD, "--save-schedule", "no-such-folder/faults.txt"), Exit.USAGE),
         (("--scenario", "meteor"), Exit.NOT_FOUND),
+        ((*TWO_DEAD, "--limit", "5"), Exit.USAGE),
         ((*TWO_DEAD, "--duration", "20"), Exit.USAGE),
         ((*TWO_DEAD, "--report", "no-such-folder/page.txt"), Exit.USAGE),
         ((*TWO_DEAD, "--report", "page.json"), Exit.USAGE),

@@ -12,6 +12,7 @@ import asyncio
 from collections import Counter
 from dataclasses import dataclass
 from itertools import groupby
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -20,10 +21,12 @@ from typer.testing import CliRunner
 from chaos import faults as f
 from chaos import verdict, witness
 from chaos.checkers import FinalState, judge
-from chaos.docker.driver import NEEDS_RULES, NEVER, DockerDriver
-from chaos.docker.stack import Place, run
-from chaos.driver import FaultRefusedError, possible, refuse_unless_possible, tag
+from chaos.docker.containers import run
+from chaos.docker.driver import NEVER, DockerDriver
+from chaos.docker.stack import Place
+from chaos.driver import FaultRefusedError, possible, refuse_unless_possible, tag, unsupported
 from chaos.faults import KINDS, Planned, kind
+from chaos.notation import parse
 from chaos.plan import random_schedule
 from chaos.report import RunReport, as_text
 from chaos.run import Run, RunPlan
@@ -32,6 +35,7 @@ from quorumvault.cli import app
 from quorumvault.cli.exits import Exit, Failure
 from tests.support.deploy.builds import wheel
 from tests.support.deploy.compose_stack import own_stack
+from tests.support.system import fault_effects
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -113,7 +117,7 @@ class StepByStep(Run):
             before = network.dropped
             async with asyncio.timeout(SEEN_S):
                 while network.dropped == before:
-                    await network.apply_rules(ONE)  # reads the counters of dropped packets
+                    await network.set_links()  # reads the counters of dropped packets
 
 
 async def killed_by_a_stranger(driver: DockerDriver) -> list[Death]:
@@ -124,6 +128,18 @@ async def killed_by_a_stranger(driver: DockerDriver) -> list[Death]:
     return list(driver.deaths)[before:]
 
 
+async def see_the_effect_of_the_token_faults(driver: DockerDriver) -> None:
+    """tests/chaos/test_compose_vault.py observes the other faults, which a stack takes too."""
+    loop = asyncio.get_running_loop()
+
+    def inject(name: str, node: int) -> None:
+        (fault,) = parse([name, str(node)], driver.nodes)
+        asyncio.run_coroutine_threadsafe(driver.apply(fault), loop).result()
+
+    vault = SimpleNamespace(connection_file=driver.connection_file, inject=inject)
+    await asyncio.to_thread(fault_effects.a_node_notices_that_its_token_is_gone, vault)
+
+
 async def chaos(root: Path, place: Place) -> RunResult:
     driver = DockerDriver(root, shards=3, limit=LIMIT, grace_s=3, place=place)
     seconds = SCHEDULE[-1].at_ms / 1000
@@ -132,6 +148,7 @@ async def chaos(root: Path, place: Place) -> RunResult:
         this = await StepByStep.on(driver, plan)
         report = await this.go()
         print(as_text(report, this.timeline()))  # noqa: T201 - shown when a test fails
+        await see_the_effect_of_the_token_faults(driver)
         stranger = await killed_by_a_stranger(driver)
     finally:
         await driver.stop()
@@ -269,14 +286,14 @@ def test_unsupported_faults_are_refused_with_a_driver_that_has_them(tmp_path):
 def test_a_random_schedule_has_only_supported_faults(tmp_path):
     driver = DockerDriver(tmp_path)
     drawn = {kind(each.fault) for each in random_schedule(3, 1_200_000, possible(driver))}
-    assert drawn == set(map(tag, KINDS)) - set(map(tag, NEVER))
+    assert drawn == set(map(tag, KINDS)) - set(unsupported(NEVER))
     assert {"unplug", "stop", "kill", "pause", "partition"} <= drawn
 
 
 def test_without_root_cuts_are_refused_and_unplugging_is_not(tmp_path, monkeypatch):
     monkeypatch.setattr("os.geteuid", lambda: 1000)
     driver = DockerDriver(tmp_path)
-    assert set(map(tag, NEEDS_RULES)) <= driver.impossible.keys()
+    assert {"cut", "partition", "flap", "reset-links"} <= driver.impossible.keys()
     assert "needs root" in driver.impossible["cut"]
     assert {"unplug", "kill"} <= possible(driver)
 

@@ -46,6 +46,9 @@ def test_every_field_is_checked(kind):
     [
         ("kill 1 2", [f.Kill(1), f.Kill(2)]),
         ("kill 1,2 1", [f.Kill(1), f.Kill(2)]),
+        ("kill 1, 2", [f.Kill(1), f.Kill(2)]),
+        ("kill 1 , 2,", [f.Kill(1), f.Kill(2)]),
+        ("cut 1, 2", [f.Cut(1, 2)]),
         ("disk-slow ms=80 4 5", [f.DiskSlow(4, 80), f.DiskSlow(5, 80)]),
         ("clock-jump 1 ms=-500", [f.ClockJump(1, -500)]),
         ("partition 1,2 3,4,5", [f.Partition(((1, 2), (3, 4, 5)))]),
@@ -69,6 +72,9 @@ def test_words_name_a_fault_for_each_node(text, faults):
         ("cut 1 1", "two different nodes"),
         ("cut 1 2 3", "write this fault as: cut FROM TO"),
         ("slow-wire low_ms=9 high_ms=5", "low_ms must not be above high_ms"),
+        ("kill ,", "write this fault as: kill NODE…"),
+        ("partition 1,2, 3,4,5", "no comma between sides"),
+        ("partition 1, 2", "each side without spaces"),
         ("partition 1 2", "none has node 3"),
     ],
 )
@@ -85,6 +91,15 @@ def test_a_schedule_has_comments_and_any_order_and_ends_with_a_heal():
         f.Planned(8_000, f.Start(1)),
         f.Planned(18_000, f.Heal()),
     )
+
+
+def test_a_time_with_a_plus_counts_from_the_start_and_gets_a_warning():
+    warnings = []
+    schedule = read_schedule("5 kill 1\n+7 start 1", "file", warnings.append)
+    assert schedule[1] == f.Planned(7_000, f.Start(1))
+    assert warnings == [
+        "file, line 2: +7 counts from the start of the run, not from the line before"
+    ]
 
 
 @pytest.mark.parametrize(

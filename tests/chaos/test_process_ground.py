@@ -206,7 +206,7 @@ async def test_the_wait_for_ready_nodes_may_close_its_connections_after_its_time
 
 def test_a_slow_lookup_delays_the_name_and_still_finds_its_address(tmp_path):
     lookup = slow_lookup.SlowLookup(tmp_path / "ms")
-    lookup.set(200)
+    lookup.set(0.2)
     program = (
         "import socket, time; began = time.monotonic();"
         f"found = socket.getaddrinfo({slow_lookup.HOST!r}, 0, socket.AF_INET);"

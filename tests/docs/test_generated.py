@@ -7,7 +7,6 @@ import tomllib
 
 import pytest
 
-from chaos.notation import KINDS
 from chaos.process import equipment
 from node import exits
 from node.config import node_toml
@@ -48,7 +47,8 @@ def test_the_python_page_has_every_public_name(module):
 
 def test_the_faults_page_names_all_faults_that_need_root(monkeypatch):
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    refused = {KINDS[name] for name, why in equipment.impossible("lan").items() if "root" in why}
+    unmet = equipment.unmet_needs("lan", ROOT)
+    refused = {need for need, why in unmet.items() if "needs root" in why}
     assert refused == set(faults_page.NEEDS["root"])
 
 

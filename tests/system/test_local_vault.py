@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,7 +16,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from chaos.notation import KINDS
+from chaos.driver import unsupported
+from chaos.notation import KINDS, read_schedule
 from chaos.process.disk import why_no_power_cut
 from chaos.process.equipment import NEVER
 from quorumvault import Unavailable, WrongPassword
@@ -188,6 +190,29 @@ def test_a_load_can_follow_an_abandoned_one_and_outlasts_a_long_outage(vault):
                 vault.client("alice").status()
 
 
+def test_a_phone_takes_the_options_of_the_sdk(vault, tmp_path):
+    vault.client("alice", state_file=tmp_path / "state").register(PASSWORD)
+    assert (tmp_path / "state").exists()
+    vault.pause(3)
+    began = time.monotonic()
+    with pytest.raises(Unavailable):
+        vault.client("alice", node=3, timeout_s=0.5).recover(PASSWORD)
+    assert time.monotonic() - began < 20  # The default is 30 s.
+
+
+@pytest.mark.gate
+def test_the_nodes_end_with_a_killed_demo_beside_a_package_named_chaos(tmp_path, monkeypatch):
+    for name in ("chaos", "cluster", "hsm", "node"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "__init__.py").touch()
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    with LocalVault(shards=1) as killed:
+        folder = killed.connection_file.parent
+        psutil.Process(entries(killed)[1]["pid"]).parent().kill()
+        wait_until(lambda: processes(folder) == [], "the nodes have ended")
+    assert not folder.exists()
+
+
 def test_a_demo_that_cannot_start_says_why():
     with pytest.raises(DemoError, match="--faults partition: there is no simulated WAN"):
         LocalVault(wan="none", faults=["partition"])
@@ -224,7 +249,7 @@ EVERY_FAULT = """
 @pytest.mark.skipif(why_no_power_cut() is not None, reason=str(why_no_power_cut()))
 def test_every_fault_of_the_process_driver_can_be_injected_under_load():
     steps = [step.split() for line in EVERY_FAULT.strip().splitlines() for step in line.split(";")]
-    assert {KINDS[name] for name, *_ in steps} == KINDS.values() - NEVER.keys()
+    assert {name for name, *_ in steps} == KINDS.keys() - unsupported(NEVER)
     with LocalVault(shards=1, faults=["all"]) as vault:
         alice = vault.client("alice")
         key = alice.register(PASSWORD).backup_key
@@ -266,9 +291,9 @@ def test_hangs(running_vault):
 
 
 @contextmanager
-def users_pytest(tmp_path, *options):
+def users_pytest(tmp_path, *options, tests=USERS_TESTS):
     faults = [] if why_no_power_cut() else ["power-cut"]
-    (tmp_path / "test_mine.py").write_text(USERS_TESTS.format(faults=faults))
+    (tmp_path / "test_mine.py").write_text(tests.format(faults=faults))
     environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "TMPDIR": str(tmp_path)}
     with subprocess.Popen(
         [sys.executable, "-m", "pytest", "-s", "-Werror", "--strict-markers", *options],
@@ -290,6 +315,7 @@ def test_tests_share_a_healed_vault_and_a_failed_one_shows_its_faults_and_logs(t
     assert "Failed: on purpose" in said
     first, second, logs = said.partition("Faults of the local vault")[2].splitlines()[1:4]
     assert (first.split(" ", 1)[1], second.split(" ", 1)[1]) == ("pause 4", "partition 1,2")
+    assert len(read_schedule(f"{first}\n{second}\n{logs}", "the section")) == 3
     assert all("ready" in each.read_text() for each in Path(logs.split()[-1]).iterdir())
     assert len(list(Path(logs.split()[-1]).iterdir())) == 5
 
@@ -304,3 +330,75 @@ def test_nothing_remains_if_pytest_is_killed_with_its_process_group(tmp_path):
     assert processes(folder) == []
     assert str(folder) not in Path("/proc/mounts").read_text()
     assert name not in Path("/proc/net/unix").read_text()
+
+
+TESTS_OF_AN_APP = """
+import pytest
+
+pytest_plugins = ["quorumvault.testing"]
+PASSWORD = "correct horse battery staple"
+
+@pytest.fixture(scope="session")
+def session_vault_options():
+    return dict(shards=1)
+
+@pytest.fixture(scope="session")
+def app(session_vault):
+    phone = session_vault.client("app")
+    return phone, phone.register(PASSWORD).backup_key
+
+def test_fails(app, session_vault, running_vault):
+    running_vault.client("alice").register(PASSWORD)
+    session_vault.kill(1, 2, 3)
+    pytest.fail("on purpose")
+
+def test_goes_on(app, session_vault, running_vault):
+    assert running_vault.connection_file == session_vault.connection_file
+    assert running_vault.client("alice", node=1).status().state == "none"
+    assert app[0].recover(PASSWORD) == app[1]
+
+def test_would_break_another_vault(app, local_vault):
+    pass
+
+class TestWithAFixtureOfTheSameName:
+    @pytest.fixture
+    def session_vault(self):
+        return "the project's own"
+
+    def test_works_as_before(self, session_vault, local_vault):
+        local_vault.kill(1)
+"""
+
+
+@pytest.mark.gate
+def test_a_sessions_vault_outlives_a_failed_test_and_is_healed(tmp_path):
+    with users_pytest(tmp_path, tests=TESTS_OF_AN_APP) as process:
+        said = process.communicate()[0]
+    assert "1 failed, 2 passed, 1 error" in said
+    assert "kill 1 2 3" in said.partition("Faults of the session's vault")[2]
+    assert "inject its faults through session_vault" in said
+
+
+TESTS_AFTER_A_REPLACEMENT = """
+import pytest
+from quorumvault.testing import DemoError
+
+pytest_plugins = ["quorumvault.testing"]
+files = []
+
+def test_a_replacement_fails_half_way(local_vault):
+    files.append(local_vault.connection_file)
+    (local_vault.connection_file.parent / "node-6").mkdir()
+    with pytest.raises(DemoError):
+        local_vault.replace(2)
+
+def test_the_next_test_gets_a_new_vault(local_vault):
+    assert local_vault.connection_file != files[0]
+    assert local_vault.nodes == [1, 2, 3, 4, 5]
+"""
+
+
+@pytest.mark.gate
+def test_a_replacement_that_failed_half_way_leaves_its_vault_to_nobody(tmp_path):
+    with users_pytest(tmp_path, tests=TESTS_AFTER_A_REPLACEMENT) as process:
+        assert " 2 passed in " in process.communicate()[0]

@@ -20,7 +20,7 @@ from tests.support.docs.pages import blocks
 
 pytestmark = pytest.mark.system
 
-(EXAMPLE,), (POWER_CUT,), (SCRIPT, DEMO), (SCHEDULE, PLAY) = blocks(
+(EXAMPLE,), (POWER_CUT,), (REPORT,), _, (SESSION,), (SCRIPT, DEMO), (SCHEDULE, PLAY) = blocks(
     "docs/apps/chaos-tests.md"
 ).values()
 (APP_TEST,) = blocks("docs/apps/python.md")["Testing your app"]
@@ -87,6 +87,11 @@ def test_the_tests_of_the_readme_and_of_the_python_page_pass(tmp_path):
     assert " 2 passed in " in run_tests(
         tmp_path, README_TEST, APP_TEST, QUORUMVAULT_COMMAND=COMMAND
     )
+
+
+@pytest.mark.gate
+def test_the_examples_of_a_report_and_of_a_session_pass(tmp_path):
+    assert " 2 passed in " in run_tests(tmp_path, REPORT, SESSION)
 
 
 @pytest.mark.gate

@@ -79,6 +79,10 @@ _GATE_TESTS = {
         "tests/deploy/test_compose.py tests/chaos/test_driver_docker.py",
         "the make commands for containers, and a chaos run in containers",
     ),
+    "compose-chaos": (
+        "tests/chaos/test_compose_vault.py",
+        "chaos tests on a Compose stack: the effect of each fault, and a known bug",
+    ),
     "debian": (
         "tests/deploy/test_five_machines.py",
         "five machines with systemd: the manual's tasks, and an upgrade",
@@ -100,7 +104,11 @@ _GATE_TESTS = {
     "backups": ("tests/backup", "file backups with real servers and disks"),
     "other": ("tests", "all other tests that are marked 'gate'"),
 }
-_SHARING = {"compose-upgrade": ("compose",), "python-hosts": ("debian",)}
+_SHARING = {
+    "compose-chaos": ("compose",),
+    "compose-upgrade": ("compose", "compose-chaos"),
+    "python-hosts": ("debian",),
+}
 """Only two Compose stacks can run at once, and builds of a wheel share Cargo's output."""
 
 _CLIENT_DRIVERS = ("clients/kotlin/src/test/*", "clients/typescript/test/*")
@@ -133,6 +141,7 @@ _READS = {
         *_CLIENT_DRIVERS,
         "clients/tests/java/*",
     ),
+    "compose-chaos": _pages("apps", "chaos-tests"),
     "debian": _pages("operate", "certificates create install replace upgrade"),
     "nodes": (
         "README.md",

@@ -102,7 +102,9 @@ def run(
         typer.Option(help="Processes per node, as in `demo`.", show_default="1"),
     ] = None,
     grace: Annotated[int, typer.Option(min=1, max=600, help="The grace period in seconds.")] = 5,
-    limit: Annotated[int, typer.Option(max=100, help="The guesses of each account.")] = 10,
+    limit: Annotated[
+        int, typer.Option(min=1, max=100, help="The guesses of each account, at least 6.")
+    ] = 10,
     root: Annotated[
         Path | None, typer.Option(help="Keep all files in this new or empty folder.")
     ] = None,

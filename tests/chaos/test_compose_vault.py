@@ -1,0 +1,271 @@
+"""A test can break the Compose stack as people have it, and its verdict is true.
+
+The stack has the defaults of the compose file, but a project and an image tag of its own.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+from typer.testing import CliRunner
+
+from chaos.docker.compose_driver import NOT_ON_A_STACK
+from chaos.docker.driver import NEVER
+from chaos.driver import unsupported
+from chaos.notation import KINDS, usage
+from quorumvault.cli import app
+from quorumvault.testing import ComposeVault, DemoError, RuleBroken
+from tests.chaos.test_notation import example
+from tests.support import forked
+from tests.support.deploy.builds import ENVIRONMENT, empty_image
+from tests.support.deploy.compose_stack import (
+    KEEPERS_KEY,
+    KEEPERS_PASSWORD,
+    READY_S,
+    docker,
+    kept,
+    own_stack,
+    processes,
+    vault,
+)
+from tests.support.docs.pages import blocks
+from tests.support.system import fault_effects as effects
+from tests.support.system.known_bug import LEADER_FORGETS, patched_cluster
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.system, pytest.mark.gate, pytest.mark.timeout(3600)]
+
+REFUSED = unsupported(NEVER | NOT_ON_A_STACK)
+CHECKS = effects.checks_for(KINDS.keys() - REFUSED)
+(FIRST_TEST,), *_ = blocks("docs/apps/chaos-tests.md").values()
+WHERE_IS_CLUSTER = "import cluster; print(*cluster.__path__)"
+TEST_OF_THE_LEADER = """
+pytest_plugins = ["quorumvault.testing"]
+
+def test_elections(compose_vault):
+    with compose_vault.load():
+        compose_vault.partition([1, 2])
+        compose_vault.leader("alice")
+        compose_vault.partition([3, 4])
+"""
+KILLED_TEST = """
+pytest_plugins = ["quorumvault.testing"]
+
+def test_hangs(compose_vault):
+    compose_vault.partition([1, 2])
+    compose_vault.inject("unplug", 3)
+    compose_vault.kill(1, 2, 3, 4, 5)
+    print("\\nhanging", flush=True)
+    input()
+"""
+
+
+@pytest.fixture(autouse=True)
+def _no_other_project(monkeypatch):
+    for name in os.environ.keys() - ENVIRONMENT:
+        monkeypatch.delenv(name)
+
+
+@pytest.fixture(scope="module")
+def stack(tmp_path_factory):
+    """After a plain `docker compose up`, so without a connection file on the host."""
+    with own_stack(tmp_path_factory.mktemp("compose")) as stack:
+        (stack.deploy / "docker-compose.override.yml").unlink()
+        stack.build_image()
+        stack.compose("up", "-d")
+        yield stack
+
+
+@pytest.fixture
+def broken(stack):
+    with ComposeVault(stack.deploy) as made:
+        yield made
+
+
+def inject(stack, *words):
+    done = forked.run(["chaos", "inject", "--compose", stack.deploy, *words])
+    return done.returncode, done.stdout + done.stderr
+
+
+def users_pytest(stack, folder, text):
+    (folder / "test_mine.py").write_text(text)
+    variables = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "QUORUMVAULT_COMPOSE": str(stack.deploy)}
+    return subprocess.Popen(
+        [sys.executable, "-m", "pytest", "-s", "-Werror"],
+        cwd=folder,
+        env=ENVIRONMENT | variables | {"TMPDIR": str(folder)},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
+
+
+@pytest.mark.parametrize(
+    "_", [0, *(pytest.param(n, marks=pytest.mark.search) for n in range(1, 6))]
+)
+def test_the_manuals_first_test_passes_with_only_the_fixtures_name_changed(stack, tmp_path, _):
+    with users_pytest(stack, tmp_path, FIRST_TEST.replace("local_vault", "compose_vault")) as run:
+        said = run.communicate()[0]
+    assert " 1 passed in " in said
+    assert f"Compose project: {stack.project}" in said
+    assert stack.all_ready()
+
+
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
+def test_the_effect_of_each_fault_is_seen_from_outside(broken, check):
+    check(broken)
+
+
+def test_every_other_fault_is_refused_and_breaks_nothing(stack, broken):
+    before = processes(stack)
+    for name, reason in REFUSED.items():
+        with pytest.raises(DemoError) as error:
+            broken.inject(" ".join(example(KINDS[name])))
+        assert error.value.outcome == "refused", usage(KINDS[name])
+        assert reason in str(error.value) or "volume" in str(error.value)
+    assert processes(stack) == before
+
+
+def test_a_second_test_or_command_is_refused(stack, broken):
+    with pytest.raises(DemoError, match="another test or 'chaos inject' is breaking the stack"):
+        ComposeVault(stack.deploy)
+    assert inject(stack, "kill", "1")[0] == 2
+    assert effects.liveness(broken, 1) == "alive"
+
+
+def test_a_partition_outlives_its_command_and_the_death_of_all_nodes(stack):
+    stack.compose("run", "--rm", "-T", "export", "connection")
+    stack.nodes = [1, 2, 3, 4, 5]
+    try:
+        for words in ("partition 1,2", "kill 1 2 3 4 5", "start 1 2 3 4 5"):
+            code, said = inject(stack, *words.split())
+            assert (code, f"Compose project: {stack.project}" in said) == (0, True), said
+        effects.until_heard(stack, 3, [4, 5])
+        effects.until_heard(stack, 1, [2])
+    finally:
+        assert inject(stack, "heal")[0] == 0
+    effects.until_heard(stack, 1, [2, 3, 4, 5])
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause", "unplug", "drain", "partition"])
+def test_a_test_refuses_a_stack_with_a_fault_until_it_is_healed(stack, fault):
+    assert inject(stack, fault, "2")[0] == 0
+    try:
+        with pytest.raises(DemoError, match=r"is not whole .*chaos inject --compose .* heal"):
+            ComposeVault(stack.deploy)
+    finally:
+        assert inject(stack, "heal")[0] == 0
+    ComposeVault(stack.deploy).close()
+
+
+def test_healing_works_after_a_killed_test_with_all_nodes_down(stack, tmp_path):
+    with users_pytest(stack, tmp_path, KILLED_TEST) as run:
+        assert any("hanging" in line for line in run.stdout)
+        run.send_signal(signal.SIGKILL)
+    wait_until(lambda: not list(tmp_path.glob("quorumvault-compose-*")), "its keys are deleted")
+    assert "running" not in processes(stack)
+    code, said = inject(stack, "heal")
+    assert (code, "healthy: 2 more nodes may fail" in said) == (0, True), said
+
+
+def test_without_root_a_partition_is_refused_and_unplugging_works(stack, monkeypatch):
+    def as_a_user(*words):
+        with monkeypatch.context() as patch:
+            patch.setattr("chaos.docker.network.os.geteuid", lambda: 1000)
+            return CliRunner().invoke(app, ["chaos", "inject", f"--compose={stack.deploy}", *words])
+
+    refusal = str(as_a_user("partition", "1").exception)
+    assert "sudo" in refusal
+    assert "unplug" in refusal
+    assert as_a_user("unplug", "1").exit_code == as_a_user("heal").exit_code == 0
+    assert inject(stack, "partition", "1")[0] == 0
+    try:
+        assert "only root can keep or end that" in str(as_a_user("heal").exception)
+    finally:
+        assert inject(stack, "heal")[0] == 0
+
+
+def test_the_folder_of_another_clone_reaches_no_stack(stack, tmp_path):
+    for name in ("docker-compose.yml", "compose.sh", ".env"):
+        (tmp_path / name).write_bytes((stack.deploy / name).read_bytes())
+    with pytest.raises(DemoError, match=f"was started from {stack.deploy}"):
+        ComposeVault(tmp_path)
+
+
+def test_a_real_site_with_the_projects_name_is_left_alone(stack, monkeypatch):
+    """Compose names the one container of a site's service `node` like the stack's first node."""
+    project = f"{stack.project}-site"
+    labels = {"project": project, "service": "node", "oneoff": "False"}
+    options = [f"--label=com.docker.compose.{key}={value}" for key, value in labels.items()]
+    docker("create", f"--name={project}-node-1", *options, empty_image())
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", project)
+    try:
+        with pytest.raises(DemoError, match="has no stack of five nodes: run 'make up'"):
+            ComposeVault(stack.deploy)
+    finally:
+        docker("rm", f"{project}-node-1")
+
+
+def log_a_traceback(stack, seat):
+    script = "echo 'Traceback (most recent call last):' > /proc/1/fd/2"
+    docker("exec", stack.container(seat), "sh", "-c", script)
+
+
+def test_a_new_error_in_a_log_and_a_crash_are_violations_but_a_restart_by_hand_is_not(
+    stack, broken
+):
+    with pytest.raises(RuleBroken), broken.load() as load:  # noqa: PT012 - the block is the fault
+        log_a_traceback(stack, 1)
+        docker("restart", stack.container(2))
+        pid = int(docker("inspect", "--format={{.State.Pid}}", stack.container(3)))
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: effects.liveness(broken, 3) == "dead", "it has ended")
+    crash, error = load.report.violations
+    assert crash.startswith("I9: node 3 exited by itself with code 137")
+    assert error.startswith("the log of node 1 contains 'Traceback")
+
+
+def test_a_load_passes_with_new_ids_old_errors_and_a_wan_and_spares_other_accounts(stack):
+    stack.must("up", WAN="europe")
+    with vault(stack) as keeper:
+        keeper.register(KEEPERS_PASSWORD, KEEPERS_KEY)
+    stack.must("replace", SEAT="4", CONFIRM="yes")
+    wait_until(stack.all_ready, "all five are ready", READY_S)
+    log_a_traceback(stack, 1)
+    with ComposeVault(stack.deploy) as broken:
+        assert broken.nodes == [1, 2, 3, 6, 5]
+        with broken.load() as load:
+            effects.a_partition_separates_its_sides_until_the_next_one(broken)
+            broken.heal()
+            effects.a_cut_silences_one_link(broken)
+            broken.heal()
+            effects.a_reset_replaces_the_connections(broken)
+            broken.kill(6)
+            assert f"{stack.container(4)}" in docker("ps", "--filter=status=exited")
+    witness, lock = load.report.skipped_checks
+    assert "no witness file" in witness
+    assert "the grace of 120 s" in lock
+    kept(stack)
+
+
+def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(stack, tmp_path):
+    """The bug spoils the vault, so this test comes last."""
+    image, name = f"{stack.image}-bug", f"{stack.project}-bug"
+    place = docker("run", "--rm", "--entrypoint=python", stack.image, "-c", WHERE_IS_CLUSTER)
+    docker("create", f"--name={name}", stack.image)
+    try:
+        docker("cp", f"{patched_cluster(tmp_path, LEADER_FORGETS)}/.", f"{name}:{place.strip()}")
+        docker("commit", name, image)
+    finally:
+        docker("rm", "--volumes", name)
+    stack.must("roll", IMAGE=image)
+    with users_pytest(stack, tmp_path, TEST_OF_THE_LEADER) as run:
+        said = run.communicate()[0]
+    assert "RuleBroken" in said
+    assert any(f"{rule}: " in said.partition("Violations of the rules")[2] for rule in ("I4", "I5"))
+    assert "Faults of the Compose stack" in said

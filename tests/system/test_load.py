@@ -1,0 +1,86 @@
+"""A load keeps its last faults until calls have met them, and says what it has shown."""
+
+from __future__ import annotations
+
+import warnings
+
+import pytest
+
+from chaos.notation import read_schedule
+from quorumvault.testing import DemoError, LocalVault, RuleBroken
+from tests.support.system.known_bug import LEADER_FORGETS, command_with_bug
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture(scope="class")
+def demo():
+    with LocalVault(shards=1, grace_s=120) as made:
+        yield made
+
+
+class TestReport:
+    @pytest.fixture
+    def vault(self, demo):
+        yield demo
+        demo.reset()
+
+    def test_a_fault_at_the_end_of_the_block_lasts_and_is_met(self, vault, capsys):
+        with warnings.catch_warnings(action="error"), vault.load() as load:
+            vault.inject("link-slow", 2, ms=1)
+            vault.inject("link-slow", 2, ms=0)
+            vault.partition([1])
+            with pytest.raises(DemoError, match="only after its block"):
+                _ = load.report
+        report = load.report
+        short, partition = report.faults
+        assert (short.fault, partition.fault) == ("link-slow 2 ms=1", "partition 1 2,3,4,5")
+        assert short.began_s < partition.began_s
+        assert partition.lasted_s >= 5
+        assert partition.calls > 0
+        assert report.calls == sum(report.results.values()) > report.results["ok"] > 0
+        assert 0 < report.longest_gap_s < 60
+        assert report.violations == ()
+        assert [each.partition(" did not")[0] for each in report.skipped_checks] == [
+            "The check that an account is locked after its last guess (I3)"
+        ]
+        *_, began, healed = read_schedule("\n".join(vault.played), "the faults")
+        assert healed.at_ms - began.at_ms > 4_900
+        assert len(report.unmet) == (short.calls == 0)
+        assert capsys.readouterr().err.splitlines() == list(report.unmet)
+
+    @pytest.mark.gate
+    def test_a_fault_that_no_call_has_met_is_named_and_is_no_failure(self, vault, capsys):
+        with warnings.catch_warnings(action="error"), vault.load() as load:
+            vault.inject("slow-wire", low_ms=400, high_ms=400)  # No call is shorter than this.
+            vault.inject("link-slow", 2, ms=1)
+            vault.inject("link-slow", 2, ms=0)
+            vault.heal()
+        assert [each.calls for each in load.report.faults if each.fault == "link-slow 2 ms=1"] == [
+            0
+        ]
+        assert "No call of the load met the fault 'link-slow 2 ms=1'" in capsys.readouterr().err
+        assert load.report.held_s == 0
+
+    @pytest.mark.gate
+    def test_the_longest_gap_covers_an_outage_and_an_earlier_fault_is_listed(self, vault):
+        vault.pause(1)
+        with vault.load() as load:
+            vault.pause(2, 3)
+        assert [(x.fault, x.began_s > 0) for x in sorted(load.report.faults, key=repr)] == [
+            ("pause 1", False),
+            ("pause 2", True),
+            ("pause 3", True),
+        ]
+        assert load.report.longest_gap_s > 4.5
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("_", range(5))
+def test_a_block_that_ends_with_its_partition_finds_a_known_bug(_, tmp_path, monkeypatch):
+    monkeypatch.setenv("QUORUMVAULT_COMMAND", str(command_with_bug(tmp_path, LEADER_FORGETS)))
+    with LocalVault() as vault:
+        leader = vault.leader("alice")
+        with pytest.raises(RuleBroken, match=r"\bI[1-8]\b"), vault.load() as load:
+            vault.partition([leader])
+    assert load.report.violations
