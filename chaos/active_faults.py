@@ -32,6 +32,10 @@ class Injected:
     fault: f.Fault
     began_ns: int = field(default_factory=time.monotonic_ns)
     ended_ns: int | None = None
+    is_a_break: bool = True
+    """Whether it does more than end another fault."""
+    is_latent: bool = False
+    """A node has accepted a damaged disk, and may meet the damage at any later time."""
     is_on: bool = True
     """A flap is off while its node is connected."""
     _ended: asyncio.Event = field(default_factory=asyncio.Event)
@@ -40,11 +44,6 @@ class Injected:
     def is_in_force(self) -> bool:
         """Whether it has not ended yet."""
         return self.ended_ns is None
-
-    @property
-    def is_a_break(self) -> bool:
-        """Whether it does more than end another fault."""
-        return self.fault.lasts is not f.Lasts.NEVER and not self.fault.is_neutral
 
     def took_effect(self) -> None:
         """Correct the beginning of a fault that has needed some time to take effect."""
@@ -82,20 +81,19 @@ class ActiveFaults:
         for each in self.in_force:
             if _ends(fault, each.fault):
                 each.end()
-        added = Injected(fault)
+        is_a_break = fault.lasts is not f.Lasts.NEVER and not fault.is_neutral
+        if isinstance(fault, f.ClockJump) and self._sets_clock_right(fault):
+            self.end_of_kind(f.ClockJump, fault.node)
+            is_a_break = False
+        added = Injected(fault, is_a_break=is_a_break)
         self.injected.append(added)
         self._in_force.append(added)
-        if not added.is_a_break:
+        if not is_a_break:
             added.end()
-        if isinstance(fault, f.ClockJump):
-            self._end_jumps_that_cancel_out(fault.node)
         return added
 
-    def _end_jumps_that_cancel_out(self, node: int) -> None:
-        if sum(each.ms for each in self.of_kind(f.ClockJump, node)) == 0:
-            for each in self.of_node(node):
-                if isinstance(each.fault, f.ClockJump):
-                    each.end()
+    def _sets_clock_right(self, jump: f.ClockJump) -> bool:
+        return jump.ms + sum(each.ms for each in self.of_kind(f.ClockJump, jump.node)) == 0
 
     @contextlib.contextmanager
     def playing(self, fault: f.Fault) -> Iterator[Injected]:
@@ -119,6 +117,20 @@ class ActiveFaults:
         """End those faults of a node that last this long."""
         for each in self.of_node(node):
             if each.fault.lasts in lasting:
+                each.end()
+
+    def end_of_kind(self, kind: type[f.Kind], node: int) -> None:
+        """End a node's faults of one kind."""
+        for each in self.of_node(node):
+            if isinstance(each.fault, kind):
+                each.end()
+
+    def node_replaced(self, old: int, members: Collection[int]) -> None:
+        """End the faults that concerned only a former member."""
+        self.end_of_node(old, f.Lasts.UNTIL_START, f.Lasts.UNTIL_ENDED)
+        for each in self.in_force:
+            fault = each.fault
+            if isinstance(fault, f.Partition) and f.placed(fault.sides, members)[0] >= {*members}:
                 each.end()
 
     def node_starts(self, node: int) -> None:
@@ -155,12 +167,11 @@ class ActiveFaults:
 
     def excuse(self, node: int, code: int, started_ns: int) -> str:
         """The fault that explains why a process of the node, started then, has just exited."""
-        recently = time.monotonic_ns() - EXIT_NS
+        since_ns = max(started_ns, time.monotonic_ns() - EXIT_NS)
         for each in reversed(self.injected):
-            if f.node_of(each.fault) == node and code in each.fault.exits:
-                since = started_ns if each.fault.is_permanent else max(started_ns, recently)
-                if each.ended_ns is None or each.ended_ns > since:
-                    return f.kind(each.fault)
+            is_cause = each.is_latent or each.ended_ns is None or each.ended_ns > since_ns
+            if is_cause and f.node_of(each.fault) == node and code in each.fault.exits:
+                return f.kind(each.fault)
         return ""
 
     async def flap(self, fault: f.Flap, set_links: Callable[[], Awaitable[None]]) -> str:

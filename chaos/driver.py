@@ -6,6 +6,8 @@ schedule with such a fault is refused before anything starts.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
@@ -13,7 +15,7 @@ from msgspec import Struct
 from chaos.faults import KINDS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
     from pathlib import Path
 
     from chaos.active_faults import ActiveFaults
@@ -145,6 +147,14 @@ class CommandedDriver(Driver, Protocol):
     async def until_listening(self, node: int) -> None:
         """Wait until a started node answers, which needs no quorum."""
         ...
+
+
+@contextlib.asynccontextmanager
+async def in_turn(turn: asyncio.Lock) -> AsyncIterator[None]:
+    """Take a node's turn, but only after a healing that was asked for at the same moment."""
+    await asyncio.sleep(0)  # The healing asks for the turns in tasks, which start one step later.
+    async with turn:
+        yield
 
 
 def unsupported(unmet: Mapping[Need, str]) -> dict[str, str]:

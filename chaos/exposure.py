@@ -62,13 +62,16 @@ def calls_between(history: Sequence[Event], begin_ns: int, end_ns: int) -> list[
 def exposure(
     injected: Injected, calls: Sequence[Call], nodes: Collection[int], during: tuple[int, int]
 ) -> Exposure:
-    """How the calls to these nodes, in the order of their beginning, have met a fault."""
+    """How the calls to these nodes, in the order of their beginning, have met a fault.
+
+    A node that was down counts as away until it answers again, but at most until `during` ends.
+    """
     affected = _affected(injected.fault, nodes)
     began_ns, ended_ns = max(injected.began_ns, during[0]), injected.ended_ns or during[1]
     if injected.fault.lasts is f.Lasts.UNTIL_START:  # The node is away until it listens again.
         later = _beginning(calls, ended_ns, ended_ns + LONGEST_NS)
         answered = (x.began_ns for x in later if x.node in affected and x.result not in NO_ANSWER)
-        ended_ns = next(answered, ended_ns)
+        ended_ns = max(ended_ns, min(next(answered, ended_ns), during[1]))
     met = sum(
         min(each.ended_ns, ended_ns) - max(each.began_ns, began_ns)
         >= min(each.ended_ns - each.began_ns, MET_NS)

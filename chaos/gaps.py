@@ -54,5 +54,4 @@ class Gaps:
 
     def spans_ms(self, times_ns: Sequence[int], end_ns: int) -> list[int]:
         """`longest_ms` from each of these times to the next, and from the last to `end_ns`."""
-        ends = [*times_ns[1:], end_ns]
-        return [self.longest_ms(begin, end) for begin, end in zip(times_ns, ends, strict=True)]
+        return [self.longest_ms(begin, end) for begin, end in pairwise([*times_ns, end_ns])]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
 import time
 from collections import Counter
@@ -22,6 +23,7 @@ from quorumvault_engines.inputs import InputError
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
+    from chaos.active_faults import Injected
     from chaos.driver import CommandedDriver
     from chaos.report import RunReport
 
@@ -88,6 +90,17 @@ class Load:
                 return False
         return True
 
+    def _next_death_ns(self, fault: Injected) -> int | None:
+        """When the node of a fault that has ended was next taken down."""
+        later = (
+            each.began_ns
+            for each in self._driver.faults.injected
+            if each.fault.lasts is f.Lasts.UNTIL_START
+            and f.node_of(each.fault) == f.node_of(fault.fault)
+            and each.began_ns >= (fault.ended_ns or math.inf)
+        )
+        return min(later, default=None)
+
     def _report(self, found: RunReport) -> LoadReport:
         crowd, begin_ns, end_ns = self.run.crowd, self.run.began_ns, self.run.stopped_ns
         calls = calls_between(crowd.history.events, begin_ns, end_ns)
@@ -96,7 +109,8 @@ class Load:
         unmet: list[str] = []
         for each in sorted(self._driver.faults.injected, key=lambda each: each.began_ns):
             if each.is_a_break and each.began_ns < end_ns and (each.ended_ns or end_ns) > begin_ns:
-                met = exposure(each, calls, nodes, (begin_ns, end_ns))
+                until_ns = min(end_ns, self._next_death_ns(each) or end_ns)
+                met = exposure(each, calls, nodes, (begin_ns, until_ns))
                 began_s, lasted_s = _s(met.began_ns - begin_ns), _s(met.ended_ns - met.began_ns)
                 faults.append(FaultReport(spell(each.fault), began_s, lasted_s, met.calls))
                 if not met.calls and each.fault.lasts is not f.Lasts.WHILE_PLAYED:

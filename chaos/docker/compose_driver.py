@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -88,9 +89,10 @@ class ComposeDriver(ContainerDriver):
         self.impossible = {**self.impossible, **unsupported(NOT_ON_A_STACK)}
         self._cuts_file = CUTS_FOLDER / f"quorumvault-{stack.project}.cuts"
         self._heal_command = (
-            f"QUORUMVAULT_PROJECT={stack.project} quorumvault chaos inject --compose "
-            f"{shell_word(stack.folder)} heal"
+            f"QUORUMVAULT_PROJECT={stack.project} {shell_word(Path(sys.argv[0]).absolute())} "
+            f"chaos inject --compose {shell_word(stack.folder)} heal"
         )
+        """It has the program's path, because sudo does not search a virtual environment."""
 
     @property
     def cluster_file(self) -> ClusterFile:

@@ -30,6 +30,7 @@ from chaos.driver import (
     DriverError,
     FaultRefusedError,
     NotDoneError,
+    in_turn,
     refuse_unless_supported,
     unsupported,
 )
@@ -56,7 +57,7 @@ KILLED: Final = 137
 """The exit code after SIGKILL."""
 TERMINATED: Final = 143
 """The exit code after SIGTERM while Python is still importing."""
-ENDING_SIGNALS: Final = ("9", "15")
+EXITS_AFTER_SIGNAL: Final = {"9": (KILLED,), "15": (0, TERMINATED)}
 FREEZE_TRIES: Final = 5
 FREEZE_FAILED: Final = "unable to freeze"
 PROCESS: Final = "use the driver 'process', as LocalVault does"
@@ -77,7 +78,7 @@ NEVER: Final = {
 
 
 class _Event(msgspec.Struct, frozen=True):
-    """Docker's event for a container that got a signal, or ended; other fields are ignored."""
+    """Docker's event for a container that started, got a signal or ended."""
 
     name: str
     signal: str = ""
@@ -132,8 +133,8 @@ class ContainerDriver:
     async def _begin_watching(self) -> None:
         self._events = await asyncio.create_subprocess_exec(
             "docker", "events", f"--filter=label={PROJECT_LABEL}={self._stack.project}",
-            "--filter=event=die", "--filter=event=kill", f"--since={time.time():.6f}",
-            "--format={{json .Actor.Attributes}}",
+            "--filter=event=start", "--filter=event=kill", "--filter=event=die",
+            f"--since={time.time():.6f}", "--format={{json .Actor.Attributes}}",
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             start_new_session=True,
@@ -151,19 +152,23 @@ class ContainerDriver:
             await asyncio.gather(self._watch, return_exceptions=True)
 
     async def _follow(self, events: asyncio.subprocess.Process) -> None:
-        """Record every node that ends without the driver."""
+        """Record every node that ends without the driver, and keep the cuts in force."""
         if events.stdout is None:
             raise DriverError("docker events has no output")
-        asked_to_end: set[str] = set()
+        asked_for: dict[int, set[int]] = defaultdict(set)
         async for line in events.stdout:
             event = msgspec.json.decode(line, type=_Event)
-            if event.signal in ENDING_SIGNALS:
-                asked_to_end.add(event.name)
-            if not event.exit_code or (node := self._stack.node(event.name)) is None:
+            if (node := self._stack.node(event.name)) is None:
                 continue
-            excuse = self.excuse_for_signals if event.name in asked_to_end else ""
-            asked_to_end.discard(event.name)
+            if event.signal:
+                asked_for[node].update(EXITS_AFTER_SIGNAL.get(event.signal, ()))
+                continue
+            if not event.exit_code:  # Whoever has started it, it has lost its rules.
+                with contextlib.suppress(DriverError):  # Another container is being made anew.
+                    await self._network.set_links()
+                continue
             now, code = time.monotonic_ns(), int(event.exit_code)
+            excuse = self.excuse_for_signals if code in asked_for.pop(node, ()) else ""
             if self._ours[node, code] > 0:
                 self._ours[node, code] -= 1
                 continue
@@ -241,10 +246,10 @@ class ContainerDriver:
                 restart = partial(self._restart, node)
                 return await self.faults.restart_loop(fault, self._turns[node], restart)
             case f.Stop(node):
-                async with self._turns[node]:
+                async with in_turn(self._turns[node]):
                     return await self._drain(fault)
             case _ if node is not None:
-                async with self._turns[node]:
+                async with in_turn(self._turns[node]):
                     seen = await self._to_container(fault)
                     self.faults.add(fault)
                     return seen
@@ -379,8 +384,11 @@ class ContainerDriver:
         """End every fault and start all nodes, without waiting until they are ready."""
         self._watched()
         self.faults.add(fault)
-        await self._network.set_links()
-        started = [node for node in self.nodes if await self._heal_node(node)]
+        members = self.nodes
+        *were_started, _ = await asyncio.gather(
+            *map(self._heal_node, members), self._network.set_links()
+        )
+        started = list(itertools.compress(members, were_started))
         return f"started the nodes {started}" if started else "no node was started"
 
     async def _heal_node(self, node: int) -> bool:

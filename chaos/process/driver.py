@@ -29,6 +29,7 @@ from chaos.driver import (
     DriverError,
     FaultRefusedError,
     NotDoneError,
+    in_turn,
     refuse_unless_supported,
     tag,
     unsupported,
@@ -120,7 +121,7 @@ class ProcessDriver:
         self._turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         """For each node's process."""
         self._disk_turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """For each node's disk. A fault that needs both turns takes this one first."""
+        """For each node's disk. A fault that needs both turns takes this one second."""
         self._lost: dict[int, str] = {}
         """Nodes that must be replaced, and why."""
         self._joining: set[int] = set()
@@ -430,13 +431,12 @@ class ProcessDriver:
                 restart = partial(self._restart, fault)
                 return await self.faults.restart_loop(fault, self._turns[node], restart)
             case f.Kill() | f.Start() | f.Stop() | f.Pause() | f.Resume() | f.DiskFails():
-                async with self._turns[fault.node]:
+                async with in_turn(self._turns[fault.node]):
                     return await self._to_process(fault)
             case f.DiskFull() | f.DiskFreed():
-                async with self._disk_turns[fault.node]:
-                    return await self._to_space(fault)
+                return await self._to_space(fault)
             case f.PowerCut() | f.DiskCopied() | f.DiskRestored() | f.ByteFlipped() | f.Replace():
-                async with self._disk_turns[fault.node], self._turns[fault.node]:
+                async with in_turn(self._turns[fault.node]), self._disk_turns[fault.node]:
                     return await self._to_disk(fault)
             case _:
                 raise FaultRefusedError(f"driver {self.name!r} cannot inject {f.kind(fault)}")
@@ -471,14 +471,15 @@ class ProcessDriver:
         await self._start_node(fault.node)
 
     async def _to_space(self, fault: f.DiskFull | f.DiskFreed) -> str:
-        node = self._member(fault, fault.node)
-        if isinstance(fault, f.DiskFull):
-            full = self.faults.add(fault)  # The node may exit before the last byte is written.
-            size = await asyncio.to_thread(self._disks[node.id].fill)
-            full.took_effect()
-            return f"filled with {size >> 20} MiB"
-        await asyncio.to_thread(self._disks[node.id].free)
-        self.faults.add(fault)
+        async with self._disk_turns[fault.node]:
+            node = self._member(fault, fault.node)
+            if isinstance(fault, f.DiskFull):
+                full = self.faults.add(fault)  # The node may exit before the last byte is written.
+                size = await asyncio.to_thread(self._disks[node.id].fill)
+                full.took_effect()
+                return f"filled with {size >> 20} MiB"
+            await asyncio.to_thread(self._disks[node.id].free)
+            self.faults.add(fault)
         async with self._turns[node.id]:
             if node.running:
                 return "space freed, the process was still running"
@@ -634,6 +635,7 @@ class ProcessDriver:
         if code is None:
             # The changed byte may still be read later, which then ends the node.
             change.end()
+            change.is_latent = isinstance(change.fault, f.ByteFlipped)
             await asyncio.to_thread(self._disks[node].discard_original)
             return "the node started and is ready"
         if code == EXIT_FATAL:
@@ -669,7 +671,7 @@ class ProcessDriver:
         try:
             async with self._turns[new]:
                 node = replacement.add_member(cluster, old, new)
-                self.faults.end_of_node(old, Lasts.UNTIL_START, Lasts.UNTIL_ENDED)
+                self.faults.node_replaced(old, self.nodes)
                 await self._set_links()
                 del self._lost[old]
                 self._joining.discard(old)
@@ -736,11 +738,12 @@ class ProcessDriver:
 
     async def _heal_node(self, number: int) -> bool:
         """Returns whether the node was started."""
-        async with self._disk_turns[number], self._turns[number]:
+        async with self._turns[number], self._disk_turns[number]:
             if number not in self.cluster.nodes or number in self._lost:
                 return False
             # A fault may have waited for its turn since before the healing.
             self.faults.end_of_node(number, Lasts.UNTIL_START, Lasts.UNTIL_EXIT)
+            self.faults.end_of_kind(f.DiskFull, number)
             self._hsm_back(number)
             self.cluster.resume(number)
             await asyncio.to_thread(self._disks[number].free)

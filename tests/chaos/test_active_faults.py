@@ -95,6 +95,7 @@ def test_a_fault_of_one_node_ends_nothing_of_another(later):
 def test_the_normal_value_leaves_nothing_in_force(text):
     assert in_force(after(text.rpartition("; ")[0]))
     assert in_force(after(text)) == []
+    assert not after(text).injected[-1].is_a_break
 
 
 def isolated(node, members=MEMBERS):
@@ -158,14 +159,20 @@ def test_only_the_declared_exits_of_a_fault_in_force_are_excused(text, codes):
     assert {code for code in range(256) if faults.excuse(1, code, time.monotonic_ns())} == codes
 
 
-@pytest.mark.parametrize(
-    ("fault", "stays"), [("disk-full 1", ""), ("byte-flipped 1 where=0", "byte-flipped")]
-)
-def test_a_healed_fault_excuses_its_process_briefly_unless_it_is_permanent(fault, stays):
-    faults = after(f"{fault}; heal")
+def test_a_healed_fault_excuses_its_process_only_briefly_unless_the_damage_is_latent():
+    faults = after("byte-flipped 1 where=0; heal")
     assert faults.excuse(1, 70, started_ns=0)
     faults.injected[0].ended_ns -= EXIT_NS
-    assert faults.excuse(1, 70, started_ns=0) == stays
+    assert not faults.excuse(1, 70, started_ns=0)
+    faults.injected[0].is_latent = True
+    assert faults.excuse(1, 70, started_ns=time.monotonic_ns()) == "byte-flipped"
+
+
+@pytest.mark.parametrize(("side", "stays"), [("2", False), ("1", True), ("1,2", True)])
+def test_a_partition_ends_with_the_replacement_of_the_only_node_that_it_cuts_off(side, stays):
+    faults = after(f"partition {side}; replace 2")
+    faults.node_replaced(2, (1, 6, 3, 4, 5))
+    assert bool(faults.in_force) is stays
 
 
 def quorum_after_each(schedule) -> list[bool]:

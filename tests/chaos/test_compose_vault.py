@@ -152,6 +152,14 @@ def test_a_partition_outlives_its_command_and_the_death_of_all_nodes(stack):
     effects.until_heard(stack, 1, [2, 3, 4, 5])
 
 
+def test_a_partition_outlives_a_restart_of_all_nodes_by_hand(stack, broken):
+    broken.partition([1, 2])
+    docker("restart", "--time=0", *stack.containers)
+    wait_until(lambda: all(effects.incarnation(broken, n) for n in broken.nodes), "all answer")
+    effects.until_heard(broken, 3, [4, 5])
+    effects.until_heard(broken, 1, [2])
+
+
 @pytest.mark.parametrize("fault", ["kill", "pause", "unplug", "drain", "partition"])
 def test_a_test_refuses_a_stack_with_a_fault_until_it_is_healed(stack, fault):
     assert inject(stack, fault, "2")[0] == 0
@@ -266,6 +274,7 @@ def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(stack, tm
     stack.must("roll", IMAGE=image)
     with users_pytest(stack, tmp_path, TEST_OF_THE_LEADER) as run:
         said = run.communicate()[0]
+    print(said)  # noqa: T201 - shown if the test fails
     assert "RuleBroken" in said
     assert any(f"{rule}: " in said.partition("Violations of the rules")[2] for rule in ("I4", "I5"))
     assert "Faults of the Compose stack" in said

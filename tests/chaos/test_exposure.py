@@ -60,6 +60,12 @@ def test_a_killed_node_is_away_until_it_answers_again():
     assert (found.ended_ns // MS, found.calls) == (2_200, 1)
 
 
+def test_that_time_does_not_reach_into_the_nodes_next_death():
+    calls = [Call(1, 5_000 * MS, 5_001 * MS, "unreachable"), Call(1, 9_000 * MS, 9_001 * MS, "ok")]
+    found = exposure(Injected(f.Kill(1), MS, 2 * MS), calls, NODES, (0, 900 * MS))
+    assert (found.ended_ns // MS, found.calls) == (900, 0)
+
+
 def test_a_fault_from_before_the_load_counts_from_the_loads_start_to_its_end():
     found = met(f.Pause(1), (1, None))
     assert (found.began_ns // MS, found.ended_ns // MS) == (100, 20_000)

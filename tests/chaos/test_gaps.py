@@ -37,3 +37,7 @@ def test_the_gap_of_a_shard_that_never_recovers_lasts_until_the_end():
 def test_each_fault_gets_the_longest_gap_before_the_next_fault():
     found = Gaps(history(a=[0, 10, 300, 310, 800], b=[0, 800]), {"a": 0}, 800 * MS)
     assert found.spans_ms([5 * MS, 305 * MS], 800 * MS) == [290, 490]
+
+
+def test_a_run_without_faults_has_no_spans():
+    assert Gaps([], {}, 1_000).spans_ms([], 1_000) == []

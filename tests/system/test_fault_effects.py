@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 
 import pytest
 
+from chaos import faults as f
 from chaos.driver import unsupported
 from chaos.notation import KINDS
 from chaos.process.disk import why_no_power_cut
+from chaos.process.driver import ProcessDriver
 from chaos.process.equipment import NEVER
 from quorumvault import Unavailable
 from quorumvault.testing import DemoError, LocalVault
@@ -126,3 +129,13 @@ def test_the_libraries_work_in_a_folder_with_a_space(tmp_path, monkeypatch):
         effects.slow_disks_delay_a_write(vault)
         vault.inject("clock-jump", 1, ms=7_200_000)
         assert effects.off_s(vault, 1) > 7_000
+
+
+async def test_a_healing_and_a_kill_at_the_same_moment_take_effect_in_their_order(tmp_path):
+    driver = ProcessDriver(tmp_path, wan="none", shards=1, kinds=frozenset())
+    try:
+        await driver.start()
+        await asyncio.gather(*map(driver.apply, (f.Kill(1), f.Heal(), f.Kill(2))))
+        assert [node.running for node in driver.cluster.nodes.values()][:2] == [True, False]
+    finally:
+        await driver.stop()

@@ -50,6 +50,12 @@ class TestReport:
         assert capsys.readouterr().err.splitlines() == list(report.unmet)
 
     @pytest.mark.gate
+    def test_a_load_without_a_fault_passes_and_holds_nothing(self, vault):
+        with vault.load() as load:
+            pass
+        assert (load.report.faults, load.report.held_s) == ((), 0)
+
+    @pytest.mark.gate
     def test_a_fault_that_no_call_has_met_is_named_and_is_no_failure(self, vault, capsys):
         with warnings.catch_warnings(action="error"), vault.load() as load:
             vault.inject("slow-wire", low_ms=400, high_ms=400)  # No call is shorter than this.
