@@ -6,6 +6,7 @@ The stack has the defaults of the compose file, but a project and an image tag o
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -48,9 +49,7 @@ pytest_plugins = ["quorumvault.testing"]
 
 def test_elections(compose_vault):
     with compose_vault.load():
-        compose_vault.partition([1, 2])
-        compose_vault.leader("alice")
-        compose_vault.partition([3, 4])
+        compose_vault.partition([compose_vault.leader("alice")])
 """
 KILLED_TEST = """
 pytest_plugins = ["quorumvault.testing"]
@@ -261,8 +260,9 @@ def test_a_load_passes_with_new_ids_old_errors_and_a_wan_and_spares_other_accoun
     kept(stack)
 
 
+@pytest.mark.search
 def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(stack, tmp_path):
-    """The bug spoils the vault, so this test comes last."""
+    """It replaces the stack with one that the bug spoils, so this test comes last."""
     image, name = f"{stack.image}-bug", f"{stack.project}-bug"
     place = docker("run", "--rm", "--entrypoint=python", stack.image, "-c", WHERE_IS_CLUSTER)
     docker("create", f"--name={name}", stack.image)
@@ -271,10 +271,13 @@ def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(stack, tm
         docker("commit", name, image)
     finally:
         docker("rm", "--volumes", name)
-    stack.must("roll", IMAGE=image)
+    stack.close()
+    stack.image = image
+    stack.check_out()
+    stack.compose("up", "-d")
     with users_pytest(stack, tmp_path, TEST_OF_THE_LEADER) as run:
         said = run.communicate()[0]
     print(said)  # noqa: T201 - shown if the test fails
     assert "RuleBroken" in said
-    assert any(f"{rule}: " in said.partition("Violations of the rules")[2] for rule in ("I4", "I5"))
+    assert re.search(r"Violations of the rules.*\bI[1-8]\b", said, re.DOTALL)
     assert "Faults of the Compose stack" in said

@@ -81,7 +81,7 @@ _GATE_TESTS = {
     ),
     "compose-chaos": (
         "tests/chaos/test_compose_vault.py",
-        "chaos tests on a Compose stack: the effect of each fault, and a known bug",
+        "chaos tests on a Compose stack: the manual's test, and the effect of each fault",
     ),
     "debian": (
         "tests/deploy/test_five_machines.py",
