@@ -7,11 +7,12 @@
 #   --clients    those of --test, and Node, a JDK, Chromium and fonts, for the packages for apps
 #   --test-all   also Prometheus 2 and 3 and Alertmanager (for the alerts), Docker's Compose and buildx,
 #                systemd-analyze, ssh, Helm, valgrind, those of --base, and Apache, OpenSSH's server
-#                and rclone (as storages for backups)
+#                and rclone (as storages for backups), and Yubico's PKCS#11 library
 #   --release    also nginx and SeaweedFS (as storages for backups), HAProxy, Compose 1.29, Canaille
-#                (an identity provider), opencryptoki (a PKCS#11 library), NTFS, ext2 and Debian's rclone
+#                (an identity provider), NTFS, ext2 and Debian's rclone
 #                (as targets of restores), Firefox, WebKitGTK with Xvfb, Kubernetes, Wine, MinGW, sudo, and those
-#                of --bench and --nat64
+#                of --hsms, --bench and --nat64
+#   --hsms       only the PKCS#11 libraries of Yubico, Kryoptic and opencryptoki. Rust must be there
 #   --bench      only etcd and HashiCorp Vault, for comparison
 #   --nat64      only Unbound and TAYGA, for a network with DNS64 and NAT64
 #   --engines    only what the tests' own Docker engines need: the newest Compose, Compose 1.29, slirp4netns and sudo
@@ -120,8 +121,10 @@ unpack() {
     rm -r "$packages"
 }
 
-# Unpacks the packages $2... of Debian's unstable suite in a folder named after $1, unless it is there.
-from_unstable() {
+# Unpacks the packages $3... of Debian's suite $1 in a folder named after $2, unless it is there.
+from_suite() {
+    suite=$1
+    shift
     [ ! -d "/usr/local/lib/quorumvault-$1" ] || return 0
     [ -w /usr/local/lib ] || fail "please run this as root once, to unpack $1 in /usr/local/lib"
     for_the_base && install_missing
@@ -129,18 +132,44 @@ from_unstable() {
     folder=/usr/local/lib/quorumvault-$1
     say "unpacking $1 in $folder"
     shift
-    [ -d "$folder" ] || "$(dirname "$0")/unpack-debian.sh" sid "$folder" "$@" || exit 1
+    [ -d "$folder" ] || "$(dirname "$0")/unpack-debian.sh" "$suite" "$folder" "$@" || exit 1
 }
 
 # Debian 12 has neither 'docker compose' nor 'docker buildx'.
 for_compose() {
     for plugin in compose buildx; do
         ! docker $plugin version >/dev/null 2>&1 || continue
-        from_unstable docker-plugins docker-compose docker-buildx
+        from_suite sid docker-plugins docker-compose docker-buildx
         mkdir -p /usr/local/lib/docker/cli-plugins &&
             ln -sf /usr/local/lib/quorumvault-docker-plugins/usr/libexec/docker/cli-plugins/docker-$plugin \
                 /usr/local/lib/docker/cli-plugins/ || exit 1
     done
+}
+
+# Debian 12 has no package of Yubico's PKCS#11 library.
+for_yubihsm() {
+    has_library libcurl.so.4 || need libcurl4
+    from_suite trixie yubihsm yubihsm-pkcs11 libyubihsm2 libyubihsm-http2
+}
+
+for_kryoptic() {
+    [ ! -d /usr/local/lib/quorumvault-kryoptic ] || return 0
+    [ -w /usr/local/lib ] || fail "please run this as root once, to build Kryoptic in /usr/local/lib"
+    has_library 'libclang-[0-9]*.so' || need libclang-dev
+    has pkg-config || need pkg-config
+    [ -e /usr/include/openssl/evp.h ] || need libssl-dev
+    [ -e /usr/include/sqlite3.h ] || need libsqlite3-dev
+    install_missing
+    lock_folders
+    folder=/usr/local/lib/quorumvault-kryoptic
+    say "building Kryoptic from crates.io in $folder"
+    [ -d $folder ] || "$(dirname "$0")/kryoptic.sh" $folder || exit 1
+}
+
+for_the_hsms() {
+    for_yubihsm
+    for_kryoptic
+    unpack opencryptoki pkcsslotd opencryptoki libopencryptoki0
 }
 
 for_the_engines() {
@@ -159,7 +188,6 @@ for_a_release() {
     [ -x /usr/bin/docker-compose ] || need docker-compose
     unpack nginx nginx nginx libnginx-mod-http-dav-ext
     unpack haproxy haproxy haproxy liblua5.3-0 libopentracing-c-wrapper0 libopentracing1
-    unpack opencryptoki pkcsslotd opencryptoki libopencryptoki0
 }
 
 for_nat64() {
@@ -222,11 +250,12 @@ for_all_tests() {
     for_the_chart
     for_the_storages
     has promtool || need prometheus
-    from_unstable prometheus-3 prometheus promtool
+    from_suite sid prometheus-3 prometheus promtool
     has amtool || need prometheus-alertmanager
     for_the_clients
     for_the_base
     for_compose
+    for_yubihsm
 }
 
 # apt-get's own option for waiting does not cover the lock of `update`.
@@ -279,12 +308,14 @@ case $what in
 --test-all) for_the_vault && for_the_tests && for_all_tests ;;
 --release)
     for_the_vault && for_the_tests && for_all_tests && for_a_release && for_the_disks && for_the_sign_ins &&
-        for_other_browsers && for_the_peers && for_kubernetes && for_windows && for_nat64
+        for_other_browsers && for_the_peers && for_kubernetes && for_windows && for_nat64 &&
+        for_the_hsms
     ;;
+--hsms) for_the_hsms ;;
 --bench) for_the_peers ;;
 --nat64) for_nat64 ;;
 --engines) for_the_engines ;;
 --base) for_the_base ;;
-*) say "unknown option $what: use --linux, --build, --test, --clients, --test-all, --release, --bench, --nat64, --engines, --base, or none" && exit 2 ;;
+*) say "unknown option $what: use --linux, --build, --test, --clients, --test-all, --release, --hsms, --bench, --nat64, --engines, --base, or none" && exit 2 ;;
 esac
 install_missing
