@@ -5,9 +5,16 @@ writes it again at each login and each change of the PIN, and ignores a failed w
 stays empty, the whole token is lost.
 
 So a durable copy lies beside the header from before such a call until the header is synced. If the
-header is empty or cut short, the next login puts the copy back. All of this happens under a lock,
-because the header is also empty for a moment during a login that succeeds. Other modules, and a
-SoftHSM in another process, are not touched.
+header is empty or cut short, the next login puts the copy back. Other modules, and a SoftHSM in
+another process, are not touched.
+
+There are three locks, which are taken in this order:
+
+1. `flock` on the token directory, because 0.8.0 knows no other. Any program may hold that one, so
+   we wait only DIRECTORY_WAIT_S for it.
+2. `flock` on each token's `token.lock`. It makes our processes take turns even without the first.
+3. SoftHSM's own `fcntl` lock on the header, while we judge or mend it. Under this lock, the header
+   is empty for a moment during a login of any program.
 """
 
 from __future__ import annotations
@@ -17,6 +24,8 @@ import fcntl
 import logging
 import os
 import stat
+import struct
+import time
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
@@ -29,11 +38,16 @@ from hsm.softhsm_sync import COPY, HEADER, HeaderCopy
 from quorumvault_engines.durable_file import fsync, sync_directory
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from hsm.module import Module
 
+DIRECTORY_WAIT_S: Final = 5.0
+"""Much longer than a login, and much shorter than the time after which a call counts as hung."""
+_DIRECTORY_POLL_S: Final = 0.002
+_TURN: Final = "token.lock"
+"""SoftHSM creates it with each token, and never takes a `flock`."""
 _UNFINISHED_COPY: Final = f"{COPY}.lock"
 """It may still belong to root. Nodes before 0.8.0 must be able to open every other kind of file."""
 _READ_ONLY: Final = frozenset({errno.EACCES, errno.EPERM, errno.EROFS})
@@ -53,9 +67,12 @@ def locked(module: Module, label: str) -> Iterator[bool]:
     """
     root = softhsm_sync.token_dir(module.path)
     with ExitStack() as undo:
-        if is_locked := root is not None and _lock(module, root, undo):
+        has_directory = root is not None and _lock_directory(module, root, undo)
+        folders = sorted(softhsm_sync.token_folders(module.path))
+        turns = [_take_turn(module, folder, undo) for folder in folders]
+        if is_locked := has_directory or any(turns):
             with _as_away():
-                for folder in softhsm_sync.token_folders(module.path):
+                for folder in folders:
                     with _unless_read_only():
                         _settle(module, folder, label)
         yield is_locked
@@ -74,8 +91,10 @@ def protected(module: Module, label: str) -> Iterator[None]:
     copied: list[Path] = []
     with _as_away():
         for folder in softhsm_sync.token_folders(module.path):
-            with _unless_read_only():
-                header = _read(folder / HEADER)
+            # A token that SoftHSM keeps in a database has no header.
+            with _unless_read_only(), suppress(FileNotFoundError):
+                with _as_softhsm_locks(module, folder / HEADER, to_write=False):
+                    header = (folder / HEADER).read_bytes()
                 if label_of_whole(header) == label:
                     _write_copy(folder, header)
                     copied.append(folder)
@@ -92,20 +111,64 @@ def protected(module: Module, label: str) -> Iterator[None]:
                 raise HsmAway(f"SoftHSM could not write {folder / HEADER}: check its disk")
 
 
-def _lock(module: Module, root: Path, undo: ExitStack) -> bool:
+def _lock_directory(module: Module, root: Path, undo: ExitStack) -> bool:
     """The folder itself is locked, so the lock needs no permission to write and has no owner."""
 
-    def wait(folder: int) -> int:
-        fcntl.flock(folder, fcntl.LOCK_EX)
-        return 0
+    def poll(folder: int) -> None:
+        deadline = time.monotonic() + DIRECTORY_WAIT_S
+        while time.monotonic() < deadline:
+            with suppress(BlockingIOError):
+                return fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            time.sleep(_DIRECTORY_POLL_S)
+        _log.warning(
+            "another process has locked %s for %g s, so this login goes on under SoftHSM's own "
+            "lock; `lslocks` shows that process",
+            root,
+            DIRECTORY_WAIT_S,
+        )
+        raise TimeoutError
 
+    return _hold(module, root, poll, undo)
+
+
+def _take_turn(module: Module, folder: Path, undo: ExitStack) -> bool:
+    return _hold(module, folder / _TURN, lambda file: fcntl.flock(file, fcntl.LOCK_EX), undo)
+
+
+def _hold(module: Module, path: Path, lock: Callable[[int], None], undo: ExitStack) -> bool:
+    """Open and lock a file or folder until `undo` ends; return False if that is not possible."""
     try:
-        folder = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
-        undo.callback(os.close, folder)
-        module.thread.watch("C_Login, which waits for the login of another process,", wait, folder)
+        descriptor = os.open(path, os.O_RDONLY)
+        undo.callback(os.close, descriptor)
+        _wait(module, lambda: lock(descriptor))
     except OSError:
         return False
     return True
+
+
+@contextmanager
+def _as_softhsm_locks(module: Module, header: Path, *, to_write: bool) -> Iterator[None]:
+    """Hold the lock that SoftHSM takes on this file. A call of SoftHSM would wait for it for ever.
+
+    An ordinary `fcntl` lock would end when this process closes any descriptor of the file. A lock
+    of the open file description conflicts with SoftHSM's in the same way, but does not end then.
+    """
+    kind = fcntl.F_WRLCK if to_write else fcntl.F_RDLCK
+    whole_file = struct.pack("hhqqi4x", kind, os.SEEK_SET, 0, 0, 0)  # struct flock
+    descriptor = os.open(header, os.O_RDWR if to_write else os.O_RDONLY)
+    try:
+        _wait(module, lambda: fcntl.fcntl(descriptor, fcntl.F_OFD_SETLKW, whole_file))
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _wait(module: Module, lock: Callable[[], object]) -> None:
+    def call() -> int:
+        lock()
+        return 0
+
+    module.thread.watch("C_Login, which waits for the login of another process,", call)
 
 
 def _write_copy(folder: Path, header: bytes) -> None:
@@ -132,13 +195,16 @@ def _write_copy(folder: Path, header: bytes) -> None:
 
 def _settle(module: Module, folder: Path, label: str) -> bool:
     """Make the header whole and durable, and then remove its copy. Returns whether it was lost."""
-    try:
-        copy = msgspec.json.decode(_read(folder / COPY), type=HeaderCopy)
-        if label_of_whole(copy.header) != label:
-            return False
-        header = (folder / HEADER).read_bytes()
-    except (msgspec.DecodeError, FileNotFoundError):
-        return False
+    with suppress(msgspec.DecodeError, FileNotFoundError):
+        copy = msgspec.json.decode((folder / COPY).read_bytes(), type=HeaderCopy)
+        if label_of_whole(copy.header) == label:
+            with _as_softhsm_locks(module, folder / HEADER, to_write=True):
+                return _mend(module, folder, label, copy)
+    return False
+
+
+def _mend(module: Module, folder: Path, label: str, copy: HeaderCopy) -> bool:
+    header = (folder / HEADER).read_bytes()
     is_lost = label_of_whole(header) is None
     if is_lost:
         if not _is_remnant(header, copy, softhsm_sync.object_names(folder)):
@@ -162,14 +228,6 @@ def _is_remnant(header: bytes, copy: HeaderCopy, objects: frozenset[str]) -> boo
     if not any(header):  # After a power failure, some file systems show unwritten data as zeros.
         return True
     return len(header) < len(copy.header) and copy.header[IDENTITY].startswith(header[IDENTITY])
-
-
-def _read(path: Path) -> bytes:
-    """A missing file counts as empty. A token that SoftHSM keeps in a database has no header."""
-    try:
-        return path.read_bytes()
-    except FileNotFoundError:
-        return b""
 
 
 @contextmanager

@@ -6,12 +6,15 @@ tests/system/test_every_write.py interrupts real nodes and commands at each of t
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import stat
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -89,6 +92,92 @@ def test_a_repair_brings_back_no_earlier_stamp(softhsm, token):
 
     softhsm.on_token(token.settings, write_beside_a_killed_command)
     assert token.stamp() == b"newer"
+
+
+OTHER_LOGIN = """
+import fcntl, sys
+with open(sys.argv[1], "r+b", buffering=0) as header:
+    fcntl.lockf(header, fcntl.LOCK_EX)
+    header.truncate(0)
+    print(flush=True)
+    header.write(sys.stdin.buffer.read())
+"""
+"""Does what SoftHSM does in another program, and waits while the header is empty."""
+
+
+def is_awaited(path):
+    """Whether the kernel lists somebody who waits for a lock on this file."""
+    lines = Path("/proc/locks").read_text().splitlines()
+    return any("->" in line and f":{path.stat().st_ino} " in line for line in lines)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_another_programs_change_of_the_pin_is_awaited_and_not_undone(softhsm, token, has_copy):
+    old = token.header.read_bytes()
+    change_pin(token.settings, NEW)
+    changed = token.header.read_bytes()
+    token.header.write_bytes(old)
+    if has_copy:
+        token.interrupt_a_login()
+
+    def guard():
+        arguments = softhsm.module(), token.settings.token_label
+        with softhsm_header.locked(*arguments), softhsm_header.protected(*arguments):
+            return token.copy.exists()
+
+    argv, pipe = [sys.executable, "-c", OTHER_LOGIN, token.header], subprocess.PIPE
+    with ThreadPoolExecutor() as pool, subprocess.Popen(argv, stdin=pipe, stdout=pipe) as other:
+        other.stdout.readline()
+        was_protected = pool.submit(guard)
+        wait_until(lambda: was_protected.done() or is_awaited(token.header))
+        other.communicate(changed)
+    assert was_protected.result()
+    assert list(softhsm.module().repairs) == []
+    assert token.stamp(pin=NEW) == ENROLMENT
+
+
+def test_softhsms_lock_is_held_until_the_repair_is_durable(token, monkeypatch):
+    """By then, the repair has closed other descriptors of the header."""
+    token.interrupt_a_login(b"")
+    sync_file, refused = softhsm_sync.sync_file, []
+
+    def sync_and_try_the_lock(path):
+        sync_file(path)
+        with token.header.open("r+b") as header, pytest.raises(BlockingIOError) as caught:
+            fcntl.lockf(header, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        refused.append(caught.value)
+
+    monkeypatch.setattr(softhsm_sync, "sync_file", sync_and_try_the_lock)
+    assert token.stamp() == ENROLMENT
+    assert refused
+
+
+@contextmanager
+def directory_lock(softhsm):
+    """Take the lock that 0.8.0 takes, without waiting."""
+    folder = os.open(softhsm.tokens, os.O_RDONLY)
+    try:
+        fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
+    finally:
+        os.close(folder)
+
+
+def test_a_login_still_keeps_out_the_last_release(softhsm, token):
+    guard = softhsm_header.locked(softhsm.module(), token.settings.token_label)
+    with guard, pytest.raises(BlockingIOError), directory_lock(softhsm):
+        pass
+
+
+def test_a_directory_that_stays_locked_gives_a_warning_and_the_repair_goes_on(
+    softhsm, token, monkeypatch, caplog
+):
+    monkeypatch.setattr(softhsm_header, "DIRECTORY_WAIT_S", 0.01)
+    token.interrupt_a_login(b"")
+    with directory_lock(softhsm):
+        assert token.stamp() == ENROLMENT
+    assert f"another process has locked {softhsm.tokens} for 0.01 s" in caplog.messages[0]
 
 
 def lose_the_copy(token):
