@@ -62,11 +62,12 @@ def _pack(template: Template) -> tuple[ctypes.Array[_TypedValue], c_ulong]:
 class Calls:
     """Use it on the module's thread. All methods raise HsmAway or HsmRefused."""
 
-    def __init__(self, module: Module, session: int) -> None:
+    def __init__(self, module: Module, session: int, manufacturer: str) -> None:
         self._module = module
         self._session = c_ulong(session)
         self._clock = module.thread.clock
         self._fresh_until = 0.0
+        self._busy_creating = codes.BUSY_CREATING.get(manufacturer, set(codes.BUSY))
 
     def random(self, count: int) -> bytes:
         """Return `count` random bytes."""
@@ -90,7 +91,11 @@ class Calls:
         return out.raw[: item.length]
 
     def find(self, template: Template) -> list[Handle]:
-        """Return the matching objects. A failed search starts over: it may have skipped some."""
+        """Return the matching objects. A failed search starts over: it may have skipped some.
+
+        Always name a class. Without one, Yubico's library crashes if another process destroys an
+        object during the search.
+        """
         out, count = (c_ulong * _HANDLES_PER_CALL)(), c_ulong()
         arguments = (out, c_ulong(len(out)), byref(count))
         for _ in self._tries("C_FindObjects"):
@@ -133,14 +138,15 @@ class Calls:
 
     def _add(self, function: str, template: Template, *first: object) -> Handle:
         is_data = template[Attribute.CLASS] == ObjectClass.DATA
-        identity = (Attribute.TOKEN, Attribute.LABEL, Attribute.VALUE if is_data else Attribute.ID)
+        content = Attribute.VALUE if is_data else Attribute.ID
+        identity = (Attribute.CLASS, Attribute.TOKEN, Attribute.LABEL, content)
         search = {name: template[name] for name in identity if name in template}
         out = c_ulong()
         for repeated in self._tries(function):
             if repeated and (found := self.find(search)):
                 return found[0]
             code = self._once(function, *first, *_pack(template), byref(out))
-            if code not in codes.BUSY:
+            if code not in self._busy_creating:
                 break
         codes.check(function, code)
         self._fresh_until = self._clock.now() + STUCK_S

@@ -294,7 +294,7 @@ class Hsm:
         refusal = self._refusal
         if refusal is None:
             return HsmAway(self.reason)
-        return HsmRefused(refusal.what, refusal.next_step, refusal.code)
+        return HsmRefused(refusal.what, refusal.next_step, refusal.code, refusal.function)
 
     def _opened(self) -> Module:
         if self._module is None or self._closed:

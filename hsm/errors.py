@@ -6,10 +6,11 @@ a custodian's words or sealed contents.
 
 from __future__ import annotations
 
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
 # ruff: noqa: N818 - the names describe the state that was found
 
@@ -18,18 +19,38 @@ _BEFORE_PROVISIONING: Final = (
     "is new, provision it with the package of this seat (quorumvault-local provision)"
 )
 
+NAME_THE_MODULE: Final = (
+    "name the vendor's PKCS#11 module (hsm.module, --module), and not another of its libraries"
+)
+
 
 class HsmError(Exception):
     """Base class of the errors of this package."""
+
+    def extend(self, text: str) -> None:
+        """Add a sentence to the message, which stays one line."""
+        self.args = (f"{self}. {text}",)
+
+
+@contextmanager
+def followed_by(clean_up: Callable[[], object]) -> Iterator[None]:
+    """Like `finally`, but an HsmError of `clean_up` does not replace an error of the block."""
+    try:
+        yield
+    except BaseException:
+        with suppress(HsmError):
+            clean_up()
+        raise
+    clean_up()
 
 
 class ModuleMissing(HsmError):
     """The file does not exist or is no PKCS#11 library."""
 
-    def __init__(self, module: object, why: str) -> None:
-        super().__init__(
-            f"PKCS#11 module {module} cannot be loaded ({why}): install it or correct hsm.module"
-        )
+    def __init__(
+        self, module: object, why: str, step: str = "install it or correct hsm.module"
+    ) -> None:
+        super().__init__(f"PKCS#11 module {module} cannot be loaded ({why}): {step}")
 
 
 class ModuleDown(HsmError):
@@ -52,23 +73,40 @@ class LoadedBeforeFork(HsmError):
 
 
 class TokenMissing(HsmError):
-    """No token with the configured label is visible. `seen` has the labels of the others."""
+    """No token with the configured label and serial number is visible.
 
-    def __init__(self, label: str, module: object, seen: Sequence[str] = ()) -> None:
+    `seen` has the labels of the others, or the serial numbers of those with this label.
+    """
+
+    def __init__(
+        self,
+        label: str,
+        module: object,
+        seen: Sequence[str] = (),
+        *,
+        serial: str = "",
+        step: str = "",
+    ) -> None:
         shown = ", ".join(map(repr, seen)) or "no token"
-        super().__init__(
-            f"no token labelled {label!r} in {module}, which shows {shown}: check "
-            "hsm.token_label, that the node's own token is attached, and that this user has "
-            "permission to read it (for SoftHSM look at SOFTHSM2_CONF)"
+        wanted = f"{label!r} with serial number {serial!r}" if serial else repr(label)
+        step = step or (
+            f"check hsm.token_{'serial' if serial else 'label'}, that the node's own token is "
+            "attached, and that this user has permission to read it (for SoftHSM look at "
+            "SOFTHSM2_CONF)"
         )
+        super().__init__(f"no token labelled {wanted} in {module}, which shows {shown}: {step}")
 
 
 class TokenAmbiguous(HsmError):
-    """Several tokens have the configured label."""
+    """Several tokens match the settings."""
 
-    def __init__(self, label: str, module: object) -> None:
+    def __init__(self, label: str, module: object, serials: Sequence[str]) -> None:
+        step = "choose one with hsm.token_serial or --token-serial"
+        if len(set(serials)) < len(serials):
+            step = "remove the copy, or the second connection to the same device"
         super().__init__(
-            f"more than one token labelled {label!r} in {module}: rename or remove all but one"
+            f"more than one token labelled {label!r} in {module}, with the serial numbers "
+            f"{', '.join(map(repr, serials))}: {step}"
         )
 
 
@@ -85,9 +123,11 @@ class TokenExists(HsmError):
 class PinWrong(HsmError):
     """The PIN was refused. This process never tries it again, because tokens lock themselves."""
 
-    def __init__(self, label: str) -> None:
+    def __init__(self, label: str, form: str = "") -> None:
+        """`form` says what a PIN must look like, if this one does not."""
+        why = f" ({form})" if form else ""
         super().__init__(
-            f"token {label!r} refused the PIN; it was tried once and will not be tried again: "
+            f"token {label!r} refused the PIN{why}; it was tried once and will not be tried again: "
             "write the correct PIN to the PIN file (hsm.pin_file, --pin-file) and restart; if the "
             "PIN was corrected on the HSM, delete pin-refused in the node's data directory; if "
             "version 0.1.0 took this file, add .verbatim to its name"
@@ -201,16 +241,33 @@ class HsmAway(HsmError):
     """The device or its session is not available now; the same call may succeed later."""
 
     def __init__(self, why: str) -> None:
-        super().__init__(f"HSM away ({why}): this node reopens it automatically")
+        super().__init__(f"HSM away ({why}): check the device, its connection and its log")
         self.why = why
 
 
 class HsmRefused(HsmAway):
-    """The device refuses a call until an operator acts; `code` is its return value, if any."""
+    """The device refuses a call of `function` until an operator acts; `code` is its answer."""
 
-    def __init__(self, what: str, next_step: str, code: int | None = None) -> None:
-        self.what, self.next_step, self.code = what, next_step, code
+    def __init__(
+        self, what: str, next_step: str, code: int | None = None, function: str = ""
+    ) -> None:
+        self.what, self.next_step, self.code, self.function = what, next_step, code, function
         self.why = f"the HSM refuses permanently ({what}): {next_step}"
+        HsmError.__init__(self, self.why)
+
+
+class ObjectGone(HsmAway):
+    """The device does not know an object, which another process may have destroyed."""
+
+
+class DeviceFull(HsmAway):
+    """The device has no room for another object. Another user of it may free some."""
+
+    def __init__(self, what: str) -> None:
+        self.why = (
+            f"the HSM is full ({what}): delete objects that are not the vault's, or fetch the "
+            "device's audit log if that is full"
+        )
         HsmError.__init__(self, self.why)
 
 

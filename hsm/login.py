@@ -16,8 +16,17 @@ from typing import TYPE_CHECKING, Final
 from pkcs11.constants import TokenFlag
 
 from hsm import return_codes as codes
-from hsm import slots, softhsm_header
-from hsm.errors import HsmError, PinFinalTry, PinLocked, PinWrong, TokenAmbiguous, TokenMissing
+from hsm import slots, softhsm_header, yubihsm
+from hsm.errors import (
+    NAME_THE_MODULE,
+    HsmError,
+    HsmRefused,
+    PinFinalTry,
+    PinLocked,
+    PinWrong,
+    TokenAmbiguous,
+    TokenMissing,
+)
 from hsm.settings import Pin
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
@@ -32,15 +41,15 @@ if TYPE_CHECKING:
 _FAILED_TRIES: Final = (
     TokenFlag.USER_PIN_COUNT_LOW | TokenFlag.USER_PIN_FINAL_TRY | TokenFlag.USER_PIN_LOCKED
 )
-_refused_pins: Final[set[tuple[str, str, bytes]]] = set()
-"""(module, label, PIN fingerprint) refused by a token; this process never tries them again."""
+_refused_pins: Final[set[tuple[str, str, str, bytes]]] = set()
+"""(module, label, serial, PIN fingerprint) that were refused; this process never repeats them."""
 
 
-def log_in(module: Module, settings: HsmSettings) -> slots.Session:
-    """Find the token by its label, and return a read-write session of its user.
+def log_in(module: Module, settings: HsmSettings) -> tuple[slots.Token, slots.Session]:
+    """Find the token, and return it with a read-write session of its user.
 
     Raises:
-        TokenMissing, TokenAmbiguous: not exactly one token has this label.
+        TokenMissing, TokenAmbiguous: not exactly one token has this label and serial number.
         PinWrong: refused now or earlier.
         PinFinalTry, PinLocked: the PIN was not tried, or cannot be used.
         HsmAway: another error of the device.
@@ -68,12 +77,12 @@ def _one_at_a_time(module: Module, settings: HsmSettings) -> Iterator[None]:
         yield
 
 
-def _log_in(module: Module, settings: HsmSettings) -> slots.Session:
+def _log_in(module: Module, settings: HsmSettings) -> tuple[slots.Token, slots.Session]:
     label, source, pin = settings.token_label, settings.pin_source, _current_pin(settings)
-    attempt = (str(module.path), label, pin.fingerprint())
+    attempt = (str(module.path), label, settings.token_serial, pin.fingerprint())
+    token = _find_token(module, label, settings.token_serial)
     if attempt in _refused_pins:
-        raise PinWrong(label)
-    token = _find_token(module, label)
+        raise _pin_wrong(token, pin)
     # A PIN that is not set is left to C_Login: some devices never set the flag for it.
     if token.flags & TokenFlag.USER_PIN_LOCKED:
         raise PinLocked(label)
@@ -81,7 +90,7 @@ def _log_in(module: Module, settings: HsmSettings) -> slots.Session:
         raise PinFinalTry(label)
     recorded = _recorded(source)
     if recorded and _refusal(token, pin) in recorded:
-        raise PinWrong(label)
+        raise _pin_wrong(token, pin)
     session = slots.Session(module, token.slot)
     try:
         with softhsm_header.protected(module, label):
@@ -93,7 +102,7 @@ def _log_in(module: Module, settings: HsmSettings) -> slots.Session:
         session.close()
         raise
     _record(source, None)
-    return session
+    return token, session
 
 
 def _try_pin(module: Module, token: slots.Token, session: slots.Session, pin: Pin) -> None:
@@ -102,12 +111,22 @@ def _try_pin(module: Module, token: slots.Token, session: slots.Session, pin: Pi
         return
     if code in codes.PIN_UNUSABLE:
         raise PinLocked(token.label)
-    if code in codes.PIN_WRONG:
-        raise PinWrong(token.label)
+    is_yubihsm = token.model == yubihsm.MODEL
+    if code in codes.PIN_WRONG or (is_yubihsm and code == codes.ARGUMENTS_BAD):
+        raise _pin_wrong(token, pin)
+    if is_yubihsm and code == codes.OBJECT_HANDLE_INVALID:
+        # This uses up no try. A node keeps asking, because a key gets new rights by being replaced.
+        raise HsmRefused(codes.describe("C_Login", code), yubihsm.UNKNOWN_KEY, code, "C_Login")
     now = slots.token_in(module, token.slot)
     if now is not None and now.flags & ~token.flags & _FAILED_TRIES:
         raise PinWrong(token.label)  # whatever it answered, it counted a try
     codes.check("C_Login", code)
+
+
+def _pin_wrong(token: slots.Token, pin: Pin) -> PinWrong:
+    if token.model == yubihsm.MODEL and not yubihsm.PIN.fullmatch(pin.reveal().encode()):
+        return PinWrong(token.label, yubihsm.PIN_FORM)
+    return PinWrong(token.label)
 
 
 def _current_pin(settings: HsmSettings) -> Pin:
@@ -150,17 +169,31 @@ def _record(source: PinSource | None, refusals: bytes | None) -> None:
             replace_file(source.refusal_file, refusals, mode=None)
 
 
-def _find_token(module: Module, label: str) -> slots.Token:
+def _find_token(module: Module, label: str, serial: str) -> slots.Token:
+    def search() -> list[slots.Token]:
+        return [one for one in slots.tokens(module, label) if not serial or one.has_serial(serial)]
+
     fresh = module.sessions == 0
     if fresh:
         module.reinitialise()
-    found = slots.tokens(module, label)
+    found = search()
     if not found and not fresh:
         # SoftHSM reads its token directory only when it is initialised.
         module.reinitialise()
-        found = slots.tokens(module, label)
-    if not found:
-        raise TokenMissing(label, module.path, slots.labels(module))
+        found = search()
     if len(found) > 1:
-        raise TokenAmbiguous(label, module.path)
-    return found[0]
+        raise TokenAmbiguous(label, module.path, [one.serial_text for one in found])
+    if found:
+        return found[0]
+    if others := [one.serial_text for one in slots.tokens(module, label)]:
+        raise TokenMissing(label, module.path, others, serial=serial)
+    raise token_missing(module, label)
+
+
+def token_missing(module: Module, label: str) -> TokenMissing:
+    """Return the error for a module that shows no token with this label."""
+    step = ""
+    if module.borrowed_from:
+        step = f"this library is no PKCS#11 module, but only links {module.borrowed_from}; "
+        step += NAME_THE_MODULE
+    return TokenMissing(label, module.path, slots.labels(module), step=step)

@@ -12,7 +12,7 @@ import threading
 from collections import deque
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from hsm.errors import LoadedBeforeFork, ModuleDown, ModuleMissing
+from hsm.errors import NAME_THE_MODULE, LoadedBeforeFork, ModuleDown, ModuleMissing
 from hsm.pkcs11_thread import Pkcs11Thread
 from hsm.return_codes import CANT_LOCK, OK, describe
 
@@ -82,6 +82,13 @@ def _open_library(path: Path) -> ctypes.CDLL:
     return ctypes.CDLL(str(path), handle=handle)  # Without a handle, it raises the linker's error.
 
 
+def _file_of(function: object) -> str:
+    """Return the path of the library that defines a function; empty if it is unknown."""
+    info = (ctypes.c_char_p * 4)()  # Dl_info: four pointers, of which the first is the path
+    is_known = ctypes.CDLL(None).dladdr(function, info)
+    return os.fsdecode(info[0] or b"") if is_known else ""
+
+
 class Module:
     """A PKCS#11 library loaded by this process. Use all its methods except `call` on `thread`."""
 
@@ -97,6 +104,9 @@ class Module:
         """The open sessions since the last C_Initialize."""
         self.repairs: deque[str] = deque()
         """A line for each repair of a token that no event has reported yet."""
+        self.borrowed_from = ""
+        """The library that really has C_GetFunctionList, if this one only links it. A vendor may
+        intend that, so it only explains a missing token."""
         self._pid = os.getpid()
         self._functions: ctypes.Array[ctypes.c_void_p]
 
@@ -125,7 +135,10 @@ class Module:
         except OSError as error:
             raise ModuleMissing(self.path, str(error)) from error
         if not hasattr(library, "C_GetFunctionList"):
-            raise ModuleMissing(self.path, "not a PKCS#11 library")
+            raise ModuleMissing(self.path, "not a PKCS#11 library", NAME_THE_MODULE)
+        owner = _file_of(library.C_GetFunctionList)
+        if os.path.realpath(owner or self.path) != os.path.realpath(self.path):
+            self.borrowed_from = owner
         listing = ctypes.POINTER(_FunctionList)()
         code = self.thread.watch(
             "C_GetFunctionList", library.C_GetFunctionList, ctypes.byref(listing)

@@ -16,7 +16,14 @@ from typing import TYPE_CHECKING, Final
 from pkcs11.mechanisms import KeyType, Mechanism
 
 from hsm import stamps
-from hsm.errors import HsmRefused, KeyMismatch, MechanismMissing, NodeKeyChanged, SelfTestFailed
+from hsm.errors import (
+    HsmRefused,
+    KeyMismatch,
+    MechanismMissing,
+    NodeKeyChanged,
+    SelfTestFailed,
+    followed_by,
+)
 from hsm.key_names import (
     IDENTITY,
     KEY_BYTES,
@@ -47,6 +54,8 @@ if TYPE_CHECKING:
     from hsm.calls import Handle
     from hsm.token import OpenToken
 
+SELF_TEST: Final = "self-test"
+"""The name of the key with the known answer."""
 _TEST_KEY: Final = bytes(range(KEY_BYTES))
 _TEST_MESSAGE: Final = b"quorumvault known answer"
 _TEST_ANSWER: Final = bytes.fromhex(  # openssl dgst -sha512 -mac HMAC
@@ -128,11 +137,9 @@ def check_device(token: OpenToken, *, may_write: bool = False) -> None:
 
 def _self_test(token: OpenToken, key_type: KeyType, *, on_token: bool) -> None:
     token.key_types = [key_type]
-    key = token.import_key("self-test", _TEST_KEY, on_token=on_token)
-    try:
+    key = token.import_key(SELF_TEST, _TEST_KEY, on_token=on_token)
+    with followed_by(partial(token.destroy, key)):
         check_answer(token.calls.read_back(partial(token.sign, key, _TEST_MESSAGE)), token.label)
-    finally:
-        token.destroy(key)
 
 
 def check_answer(answer: bytes, label: str) -> None:

@@ -1,18 +1,17 @@
 """Sets up a token for a seat, and destroys the vault's keys on it.
 
 A token is provisioned completely or not at all: the stamp is written last, and an error destroys
-all imported keys. A provisioned token is refused, because two sets of keys would mix. Keys are
-imported as sensitive and not extractable. The HSM generates the node's own key, which never leaves
-it.
+the keys of this run, or names them. A provisioned token is refused, because two sets of keys would
+mix. Keys are imported as sensitive and not extractable. The HSM generates the node's own key, which
+never leaves it.
 """
 
 from __future__ import annotations
 
-import contextlib
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from hsm import slots, softhsm_header, stamps
+from hsm import rehearsal, slots, softhsm_header, stamps, yubihsm
 from hsm.ceremony import join_seat_key
 from hsm.errors import (
     AlreadyProvisioned,
@@ -20,15 +19,16 @@ from hsm.errors import (
     KeyMismatch,
     PackageBroken,
     TokenExists,
-    TokenMissing,
 )
 from hsm.key_names import IDENTITY, NODE
+from hsm.login import token_missing
 from hsm.module import get_module
 from hsm.package import open_package, read_header
 from hsm.prf import backup_key, check_value
-from hsm.probe import Seat, check_device, open_keys
+from hsm.probe import Seat, open_keys
 from hsm.speed import Speed, measure_hmac_ms
 from hsm.token import OpenToken, open_token
+from hsm.undo import Created
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -69,7 +69,7 @@ def provision(
     settings: HsmSettings,
     *,
     package: bytes,
-    words: Sequence[str],
+    words: Sequence[str] | Callable[[], Sequence[str]],
     cluster_id: UUID,
     seat: int,
     check_values: Mapping[str, bytes],
@@ -87,7 +87,8 @@ def provision(
     Args:
         settings: an initialised token without keys of the vault.
         package: the content of the seat package.
-        words: exactly three of the seat's five mnemonics.
+        words: exactly three of the seat's five mnemonics, or a function that asks for them. It is
+            called only after the rehearsal.
         cluster_id: from cluster.json; the package must match.
         seat: from cluster.json; the package must match.
         check_values: from cluster.json, by key name.
@@ -96,22 +97,44 @@ def provision(
         seats: from cluster.json.
         shards: from cluster.json.
         approve: called with K_backup after package and words were checked; it raises to refuse.
-        create_token: called after that, before the token is opened.
+        create_token: called after that, and only then does the rehearsal begin.
 
     Raises:
         PackageBroken, WordsWrong, KeyMismatch, AlreadyProvisioned: nothing was changed.
-        HsmError: the token or device failed; a repeated `provision` then says if keys were left
-            behind.
+        HsmError: the token or device failed. The message names the objects that may be left.
 
     """
     wanted = Seat(seat, seats, threshold, dict(check_values))
     stamps.pack(1, enrolment)  # raises if it is too long, before anything is changed
-    keys = open_seat(package, words, cluster_id, wanted)
-    if approve is not None:
-        approve(backup_key(keys[IDENTITY]))
-    if create_token is not None:
-        create_token()
-    return with_token(settings, lambda token: _import(token, keys, wanted, enrolment, shards))
+    check_package(package, cluster_id, wanted)
+
+    def open_package_with_words() -> dict[str, bytes]:
+        keys = open_seat(package, words() if callable(words) else words, cluster_id, wanted)
+        if approve is not None:
+            approve(backup_key(keys[IDENTITY]))
+        return keys
+
+    def rehearse(token: OpenToken, created: Created) -> float:
+        _require_unprovisioned(token)
+        return rehearsal.rehearse(token, created, imports=len(wanted.names), shards=shards)
+
+    def import_keys(token: OpenToken, created: Created) -> float:
+        return _import(token, created, keys, wanted, enrolment)
+
+    def do_both(token: OpenToken, created: Created) -> Speed:
+        return Speed(stamp_ms=rehearse(token, created), hmac_ms=import_keys(token, created))
+
+    if create_token is None:
+        stamp_ms = _creating(settings, rehearse)
+        keys = open_package_with_words()  # No session is open, since it could expire meanwhile.
+        return Speed(_creating(settings, import_keys), stamp_ms)
+    keys = open_package_with_words()
+    create_token()
+    try:
+        return _creating(settings, do_both)
+    except HsmError as error:
+        error.extend("The new token stays, so leave out --init-token next time")
+        raise
 
 
 def check_package(package: bytes, cluster_id: UUID, wanted: Seat) -> None:
@@ -168,25 +191,45 @@ def with_token(settings: HsmSettings, work: Callable[[OpenToken], _T]) -> _T:
     return module.call(run)
 
 
-def _import(
-    token: OpenToken, keys: Mapping[str, bytes], seat: Seat, enrolment: bytes, shards: int
-) -> Speed:
-    stamped = stamps.exists(token)
-    if stamped or token.vault_keys():
-        raise AlreadyProvisioned(token.label, finished=stamped)
+def _creating(settings: HsmSettings, work: Callable[[OpenToken, Created], _T]) -> _T:
+    """Like `with_token`, but an error names the objects that `work` may have left."""
+    created, models = Created(), []
+
+    def run(token: OpenToken) -> _T:
+        models.append(token.model)
+        return work(token, created)
+
     try:
-        check_device(token, may_write=True)
-        for name, key in keys.items():
-            token.import_key(name, key, on_token=True)
-        token.generate_key(NODE)
-        opened = token.calls.read_back(partial(open_keys, token, seat))
-        speed = Speed(measure_hmac_ms(token, opened), stamps.measure_ms(token, shards))
-        stamps.write(token, enrolment)
-    except HsmError:
-        with contextlib.suppress(HsmError):  # the first error is the one to report
-            _destroy_all(token)
+        return with_token(settings, run)
+    except HsmError as error:  # This is outside the module's thread, to cover a call that hangs.
+        if left := created.labels:
+            step = "`quorumvault-local destroy` or `quorumvault hsm destroy` removes them"
+            if yubihsm.MODEL in models and any(stamps.LABEL in label for label in left):
+                step += f"; {yubihsm.HIDDEN_OBJECTS}"
+            error.extend(f"The token may still have the objects {', '.join(left)}: {step}")
         raise
-    return speed
+
+
+def _require_unprovisioned(token: OpenToken) -> None:
+    stamped = stamps.exists(token)
+    if stamped or not all(map(rehearsal.is_throwaway, token.key_names())):
+        raise AlreadyProvisioned(token.label, finished=stamped)
+
+
+def _import(
+    token: OpenToken, created: Created, keys: Mapping[str, bytes], seat: Seat, enrolment: bytes
+) -> float:
+    """Return the milliseconds for an HMAC."""
+    _require_unprovisioned(token)  # Another command may have come first while words were typed.
+    with created.undone_on_error(token):
+        rehearsal.self_test(token, created)
+        for name, key in keys.items():
+            created.add(name, partial(token.import_key, name, key, on_token=True))
+        created.add(NODE, partial(token.generate_key, NODE))
+        hmac_ms = measure_hmac_ms(token, token.calls.read_back(partial(open_keys, token, seat)))
+        created.claim(stamps.LABEL)
+        stamps.write(token, enrolment)
+    return hmac_ms
 
 
 def _destroy_all(token: OpenToken) -> int:
@@ -207,7 +250,7 @@ def _blank_slot(module: Module, label: str) -> int:
             raise TokenExists(label, module.path)
     slot = slots.blank_slot(module)
     if slot is None:
-        raise TokenMissing("(a blank one)", module.path, slots.labels(module))
+        raise token_missing(module, "(a blank one)")
     return slot
 
 
@@ -218,5 +261,5 @@ def _init_token(module: Module, label: str, so_pin: Pin, pin: Pin) -> None:
         module.reinitialise()  # SoftHSM gives the new token another slot
         found = slots.tokens(module, label)
         if len(found) != 1:
-            raise TokenMissing(label, module.path, slots.labels(module))
+            raise token_missing(module, label)
         slots.set_user_pin(module, found[0].slot, so_pin.reveal(), pin.reveal())

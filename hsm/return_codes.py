@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from typing import Final
 
-from hsm.errors import HsmAway, HsmRefused
+from hsm.errors import DeviceFull, HsmAway, HsmRefused, ObjectGone
 
 OK: Final = 0x0
 GENERAL_ERROR: Final = 0x5
+ARGUMENTS_BAD: Final = 0x7
 CANT_LOCK: Final = 0xA
 ATTRIBUTE_TYPE_INVALID: Final = 0x12
 DEVICE_ERROR: Final = 0x30
+DEVICE_MEMORY: Final = 0x31
 FUNCTION_NOT_SUPPORTED: Final = 0x54
 OBJECT_HANDLE_INVALID: Final = 0x82
 TOKEN_NOT_PRESENT: Final = 0xE0
 TOKEN_NOT_RECOGNIZED: Final = 0xE1
 USER_ALREADY_LOGGED_IN: Final = 0x100
 BUFFER_TOO_SMALL: Final = 0x150
+FUNCTION_REJECTED: Final = 0x200
 
 PIN_WRONG: Final = {0xA0: "PIN_INCORRECT", 0xA1: "PIN_INVALID", 0xA2: "PIN_LEN_RANGE"}
 """The answers of C_Login to a wrong PIN."""
@@ -32,9 +35,11 @@ BUSY: Final = {0x6: "FUNCTION_FAILED", 0x90: "OPERATION_ACTIVE"}
 """PKCS#11 has no code for "busy". AWS CloudHSM uses these, in its SDKs 5 and 3."""
 BUSY_READING: Final = {*BUSY, DEVICE_ERROR}
 """The answers of C_GetAttributeValue from a throttled CloudHSM (AWS's known issue ki-pkcs11-15)."""
+BUSY_CREATING: Final = {"Kryoptic Project": {*BUSY, DEVICE_MEMORY}}
+"""By manufacturer, where BUSY is not all. Kryoptic answers so while another process writes."""
 _BAD_PIN: Final = {0xA1: "PIN_INVALID", 0xA2: "PIN_LEN_RANGE", 0x1B8: "PIN_TOO_WEAK"}
 _PERMANENT: Final = {
-    0x7: "ARGUMENTS_BAD",
+    ARGUMENTS_BAD: "ARGUMENTS_BAD",
     0x10: "ATTRIBUTE_READ_ONLY",
     0x11: "ATTRIBUTE_SENSITIVE",
     ATTRIBUTE_TYPE_INVALID: "ATTRIBUTE_TYPE_INVALID",
@@ -54,16 +59,17 @@ _PERMANENT: Final = {
     0xD1: "TEMPLATE_INCONSISTENT",
     0xE2: "TOKEN_WRITE_PROTECTED",
     0x121: "RANDOM_NO_RNG",
-    0x200: "FUNCTION_REJECTED",
+    FUNCTION_REJECTED: "FUNCTION_REJECTED",
     **_BAD_PIN,
 }
 _NAMES: Final = {
     GENERAL_ERROR: "GENERAL_ERROR",
     CANT_LOCK: "CANT_LOCK",
     DEVICE_ERROR: "DEVICE_ERROR",
-    0x31: "DEVICE_MEMORY",
+    DEVICE_MEMORY: "DEVICE_MEMORY",
     0x32: "DEVICE_REMOVED",
     OBJECT_HANDLE_INVALID: "OBJECT_HANDLE_INVALID",
+    0xB1: "SESSION_COUNT",
     0xB3: "SESSION_HANDLE_INVALID",
     TOKEN_NOT_PRESENT: "TOKEN_NOT_PRESENT",
     0x101: "USER_NOT_LOGGED_IN",
@@ -91,11 +97,17 @@ def check(function: str, code: int) -> None:
     """Raise HsmRefused if the same call will always fail, and HsmAway for any other error."""
     if code == OK:
         return
+    if code == DEVICE_MEMORY:
+        raise DeviceFull(describe(function, code))
+    if code == OBJECT_HANDLE_INVALID:
+        raise ObjectGone(describe(function, code))
     if code not in _PERMANENT:
         raise HsmAway(describe(function, code))
     step = CHECK_POLICY
     if code in _BAD_PIN:
         step = "choose a PIN that the device allows"
+    elif (function, code) == ("C_Login", ARGUMENTS_BAD):
+        step = "look up the form of the PIN in the vendor's manual, and correct the PIN file"
     elif code == FUNCTION_NOT_SUPPORTED:
         step = _WITHOUT_FUNCTION.get(function, step)
-    raise HsmRefused(describe(function, code), step, code)
+    raise HsmRefused(describe(function, code), step, code, function)

@@ -71,3 +71,5 @@ class HsmSettings:
     """Where new stamps are written. They are always read from both places."""
     pin_source: PinSource | None = None
     """Read at each login, and preferred to `pin`."""
+    token_serial: str = ""
+    """Chooses among several tokens with this label; empty if there is only one."""

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 SECURITY_OFFICER: Final = 0
 USER: Final = 1
 LABEL_BYTES: Final = 32
+SERIAL_BYTES: Final = 16
 
 _ONLY_WITH_TOKEN: Final = ctypes.c_ubyte(1)
 _READ_WRITE_SESSION: Final = 0x6
@@ -31,8 +32,9 @@ class _TokenInfo(ctypes.Structure):
 
     _fields_ = (
         ("label", ctypes.c_ubyte * LABEL_BYTES),
-        ("manufacturer_and_model", ctypes.c_ubyte * 48),
-        ("serial", ctypes.c_ubyte * 16),
+        ("manufacturer", ctypes.c_ubyte * 32),
+        ("model", ctypes.c_ubyte * 16),
+        ("serial", ctypes.c_ubyte * SERIAL_BYTES),
         ("flags", c_ulong),
         ("limits", c_ulong * 10),
         ("versions_and_time", ctypes.c_ubyte * 20),
@@ -48,6 +50,17 @@ class Token:
     serial: bytes
     flags: int
     """The bits of TokenFlag."""
+    manufacturer: str
+    model: str
+
+    @property
+    def serial_text(self) -> str:
+        """The serial number as an operator reads it."""
+        return self.serial.decode(errors="replace").strip()
+
+    def has_serial(self, serial: str) -> bool:
+        """Leading zeros do not count: Yubico's library adds them to the number on the device."""
+        return self.serial_text.lstrip("0").lower() == serial.strip().lstrip("0").lower()
 
 
 def tokens(module: Module, label: str) -> list[Token]:
@@ -73,8 +86,11 @@ def token_in(module: Module, slot: int) -> Token | None:
     if code in (codes.TOKEN_NOT_PRESENT, codes.TOKEN_NOT_RECOGNIZED, codes.GENERAL_ERROR):
         return None
     codes.check("C_GetTokenInfo", code)
-    label = bytes(info.label).rstrip(b" \0").decode(errors="replace")
-    return Token(slot, label, bytes(info.serial).rstrip(b" \0"), info.flags)
+    label, manufacturer, model = (
+        bytes(padded).rstrip(b" \0").decode(errors="replace")
+        for padded in (info.label, info.manufacturer, info.model)
+    )
+    return Token(slot, label, bytes(info.serial).rstrip(b" \0"), info.flags, manufacturer, model)
 
 
 def mechanisms(module: Module, slot: int) -> frozenset[int]:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pkcs11.constants import Attribute
 
-from hsm.errors import HsmAway, HsmRefused, StampMissing
+from hsm.errors import HsmAway, HsmRefused, StampMissing, followed_by
 from hsm.key_names import KEY_BYTES, LABEL_PREFIX
 from hsm.softhsm_sync import NewObjects, require_room, sync_token_files
 from quorumvault_engines.encoding import u32, u64
@@ -63,7 +63,7 @@ def worker_objects(token: OpenToken) -> list[Handle]:
     prefix = f"{LABEL_PREFIX}{LABEL}/".encode()
     return [
         handle
-        for handle in token.calls.find({Attribute.TOKEN: True, Attribute.PRIVATE: True})
+        for handle in token.private_objects()
         if token.calls.attribute(handle, Attribute.LABEL).startswith(prefix)
     ]
 
@@ -136,16 +136,20 @@ def _store(token: OpenToken, label: str, value: bytes) -> None:
         raise HsmRefused(
             "it does not return the stamp as it was written",
             "try another hsm.stamp_storage (--stamp-storage)",
+            function="C_GetAttributeValue",
         ) from None
+
+
+def trial_data(shards: int) -> bytes:
+    """Return data of the usual size for a stamp of so many shards."""
+    return bytes(_TRIAL_BYTES_PER_SHARD * shards)
 
 
 def measure_ms(token: OpenToken, shards: int) -> float:
     """Return the time for a stamp of so many shards. It has its own label, and is destroyed."""
     begun = time.perf_counter()
-    try:
-        write(token, bytes(_TRIAL_BYTES_PER_SHARD * shards), _TRIAL_LABEL)
-    finally:
-        destroy(token, _TRIAL_LABEL)
+    with followed_by(lambda: destroy(token, _TRIAL_LABEL)):
+        write(token, trial_data(shards), _TRIAL_LABEL)
     return (time.perf_counter() - begun) * 1000
 
 

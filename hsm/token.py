@@ -12,9 +12,18 @@ from typing import TYPE_CHECKING, Final
 
 from pkcs11.constants import Attribute, ObjectClass
 
-from hsm import key_templates, slots, unwrapping
+from hsm import key_templates, slots, unwrapping, yubihsm
 from hsm.calls import Calls, encode
-from hsm.errors import HsmAway, HsmRefused, KeyAmbiguous, KeyExposed, KeyMissing, MechanismMissing
+from hsm.errors import (
+    HsmAway,
+    HsmRefused,
+    KeyAmbiguous,
+    KeyExposed,
+    KeyMissing,
+    MechanismMissing,
+    ObjectGone,
+    followed_by,
+)
 from hsm.key_names import LABEL_PREFIX
 from hsm.login import log_in
 from hsm.return_codes import CHECK_POLICY
@@ -34,12 +43,15 @@ _TOKEN_KEYS: Final[Template] = {Attribute.CLASS: ObjectClass.SECRET_KEY, Attribu
 class OpenToken:
     """A logged-in session. It ends when its module is initialised again."""
 
-    def __init__(self, module: Module, settings: HsmSettings, session: slots.Session) -> None:
+    def __init__(
+        self, module: Module, settings: HsmSettings, token: slots.Token, session: slots.Session
+    ) -> None:
         self.module = module
         self.settings = settings
         self.label = settings.token_label
+        self.model = token.model
         self.session = session
-        self.calls = Calls(module, session.handle)
+        self.calls = Calls(module, session.handle, token.manufacturer)
         self.sign = self.calls.signer()
         """(key, message) → HMAC-SHA-512, 64 bytes; raises HsmAway."""
         self._initialization = module.initializations
@@ -89,6 +101,11 @@ class OpenToken:
             for key in self.calls.find(_TOKEN_KEYS)
             if self.calls.attribute(key, Attribute.LABEL).startswith(LABEL_PREFIX.encode())
         ]
+
+    def key_names(self) -> set[str]:
+        """Return the names of all keys on the token with the vault's prefix."""
+        labels = (self.calls.attribute(key, Attribute.LABEL) for key in self.vault_keys())
+        return {label.decode(errors="replace").removeprefix(LABEL_PREFIX) for label in labels}
 
     def import_key(self, name: str, value: bytes, *, on_token: bool, key_id: bytes = b"") -> Handle:
         """Import a 64-byte key as sensitive and not extractable; if need be, by unwrapping."""
@@ -141,8 +158,8 @@ class OpenToken:
         for use in key_templates.CIPHER_USES:
             read = partial(self.calls.attribute, key, use)
             if use not in template and any(self.calls.read_back(read)):
-                self.destroy(key)
-                raise HsmRefused(f"it makes no key with CKA_{use.name} off", CHECK_POLICY)
+                with followed_by(partial(self.destroy, key)):
+                    raise HsmRefused(f"it makes no key with CKA_{use.name} off", CHECK_POLICY)
         return key
 
     def session_copy(self, key: Handle) -> Handle:
@@ -152,11 +169,27 @@ class OpenToken:
         except HsmAway:
             return key
 
-    def private_objects(self, label: str) -> list[Handle]:
-        """Return the token's objects with this label, except those that need no login."""
-        return self.calls.find(
-            {Attribute.TOKEN: True, Attribute.PRIVATE: True, Attribute.LABEL: LABEL_PREFIX + label}
-        )
+    def private_objects(self, label: str | None = None) -> list[Handle]:
+        """Return the data objects and secret keys that need a login: all, or those of one label."""
+        private: Template = {Attribute.TOKEN: True, Attribute.PRIVATE: True}
+        named: Template = {} if label is None else {Attribute.LABEL: LABEL_PREFIX + label}
+        data = {Attribute.CLASS: ObjectClass.DATA, **private}
+        if self.model == yubihsm.MODEL:
+            # Yubico's library crashes if it compares the label of a data object that another
+            # process has just destroyed. The search cannot be left out: up to version 2.4.0 it
+            # stored such stamps, and only this search loads the ids of another process's keys.
+            found = [one for one in self.calls.find(data) if self._has_label(one, label)]
+        else:
+            found = self.calls.find({**data, **named})
+        return found + self.calls.find({**_TOKEN_KEYS, **private, **named})
+
+    def _has_label(self, handle: Handle, label: str | None) -> bool:
+        """Whether an object still exists, and has this label or, for None, any."""
+        try:
+            found = self.calls.attribute(handle, Attribute.LABEL)
+        except ObjectGone:
+            return False
+        return label is None or found == (LABEL_PREFIX + label).encode()
 
     def create_data(self, label: str, value: bytes) -> None:
         """Store a private data object."""
@@ -181,5 +214,5 @@ class OpenToken:
 
 
 def open_token(module: Module, settings: HsmSettings) -> OpenToken:
-    """Find the token by its label and log in; raises what `log_in` raises."""
-    return OpenToken(module, settings, log_in(module, settings))
+    """Find the token and log in; raises what `log_in` raises."""
+    return OpenToken(module, settings, *log_in(module, settings))

@@ -12,6 +12,7 @@ from pkcs11.constants import Attribute
 from pkcs11.mechanisms import KeyType, Mechanism
 
 from hsm.calls import encode
+from hsm.errors import followed_by
 from hsm.key_names import LABEL_PREFIX
 from hsm.key_templates import PROTECTED, first_accepted
 
@@ -53,7 +54,5 @@ def create(calls: Calls, mechanisms: list[int], template: Template) -> Handle:
         wrapped = calls.encrypt(mechanism, iv, key, value)
         return first_accepted(templates, lambda one: calls.unwrap(mechanism, iv, key, wrapped, one))
 
-    try:
+    with followed_by(lambda: calls.destroy(key)):
         return first_accepted(mechanisms, unwrap)
-    finally:
-        calls.destroy(key)

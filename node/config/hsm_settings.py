@@ -19,6 +19,7 @@ def hsm_settings(config: NodeConfig, *, owns_data_dir: bool = False) -> HsmSetti
         config.hsm.module,
         config.hsm.token_label,
         Pin(read_pin(config.hsm.pin_file, "hsm.pin_file")),
+        token_serial=config.hsm.token_serial,
         init_args=config.hsm.init_args,
         key_type=config.hsm.key_type,
         stamp_storage=config.hsm.stamp_storage,

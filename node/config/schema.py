@@ -60,6 +60,8 @@ class HsmTable(Struct, frozen=True, forbid_unknown_fields=True):
     """The PKCS#11 type of the keys."""
     stamp_storage: StampStorage = "auto"
     """Where the HSM keeps the stamp, by which the node detects an old copy of its disk."""
+    token_serial: Annotated[str, Meta(max_length=16)] = ""
+    """The token's serial number. It is needed only if several tokens have the same label."""
 
 
 class TlsTable(Struct, frozen=True, forbid_unknown_fields=True):

@@ -33,6 +33,11 @@ CUSTODIANS: Final = 3
 
 MODULE: Final = typer.Option("--module", help="The PKCS#11 library.", dir_okay=False)
 LABEL: Final = typer.Option("--token-label", help="The label of the HSM token.")
+SERIAL: Final = typer.Option(
+    "--token-serial",
+    help="The token's serial number, if several tokens have that label.",
+    show_default=False,
+)
 PIN_FILE: Final = typer.Option("--pin-file", help="A file with the user PIN.")
 INIT_ARGS: Final = typer.Option(
     "--init-args", help="Text to pass to the library's C_Initialize.", show_default=False
@@ -45,7 +50,9 @@ def _pin(path: Path, option: str) -> Pin:
     return Pin(read_pin(path, option))
 
 
-def token_settings(module: Path, token_label: str, pin_file: Path, init_args: str) -> HsmSettings:
+def token_settings(
+    module: Path, token_label: str, pin_file: Path, init_args: str, token_serial: str
+) -> HsmSettings:
     """Check the options that name a token, and read its PIN."""
     from hsm.settings import HsmSettings
     from hsm.slots import LABEL_BYTES
@@ -55,7 +62,8 @@ def token_settings(module: Path, token_label: str, pin_file: Path, init_args: st
         raise InputError(
             f"--token-label {token_label!r}: give printable text of 1 to {LABEL_BYTES} bytes"
         )
-    return HsmSettings(module, label, _pin(pin_file, "--pin-file"), init_args)
+    pin = _pin(pin_file, "--pin-file")
+    return HsmSettings(module, label, pin, init_args, token_serial=token_serial)
 
 
 def _mechanism(text: str) -> int | None:
@@ -124,6 +132,7 @@ def provision(
     so_pin_file: Annotated[
         Path | None, typer.Option(help="A file with the security officer's PIN, for --init-token.")
     ] = None,
+    token_serial: Annotated[str, SERIAL] = "",
     init_args: Annotated[str, INIT_ARGS] = "",
     key_type: Annotated[
         Literal["auto", "generic-secret", "sha512-hmac"],
@@ -152,10 +161,10 @@ def provision(
 ) -> None:
     """Import a seat's keys into an HSM token, and create the node's own key there.
 
-    It needs the recovery words of three custodians. During a restore, it first shows the chosen
-    backup and asks the custodians to consent, unless you give --yes. A restore with --ended-until
-    also needs --from. The exit code is 8 if the token is already provisioned, or if cluster.json
-    does not match the backup.
+    It tries the token with throwaway keys, and then needs the recovery words of three custodians.
+    During a restore, it shows the chosen backup and asks the custodians to consent, unless you give
+    --yes. A restore with --ended-until also needs --from. The exit code is 8 if the token is
+    already provisioned, or if cluster.json does not match the backup.
     """
     from cluster.limits import MAX_STAMP_MS
     from cluster.membership.cluster_file import ClusterFileError, load
@@ -181,7 +190,7 @@ def provision(
     if module is None or token_label is None or pin_file is None:
         raise Failure("give --module, --token-label and --pin-file, or --check", Exit.USAGE)
     settings = replace(
-        token_settings(module, token_label, pin_file, init_args),
+        token_settings(module, token_label, pin_file, init_args, token_serial),
         key_type=key_type,
         keygen_mechanism=_mechanism(keygen_mechanism),
         stamp_storage=stamp_storage,
@@ -194,11 +203,15 @@ def provision(
         showing_restore(cluster, url, storage_option, ask=not yes, must_count=loads) as approve,
         translating(HSM_ERRORS),
     ):
+        content = read_package(package, cluster, seat)
+        if init_token:
+            provisioning.require_blank_token(
+                module, token_label=settings.token_label, init_args=init_args
+            )
         speed = provisioning.provision(
             settings,
-            package=read_package(package, cluster, seat),
-            # Ask for the words last, so that nobody types them for a command that then fails.
-            words=_words(words_file or []),
+            package=content,
+            words=partial(_words, words_file or []),
             cluster_id=cluster.cluster_id,
             seat=seat.seat,
             check_values=seat.check_values,
@@ -233,6 +246,12 @@ def _token_maker(settings: HsmSettings, so_pin_file: Path | None) -> Callable[[]
 
     if so_pin_file is None:
         raise Failure("--init-token needs --so-pin-file", Exit.USAGE)
+    if settings.token_serial:
+        raise Failure(
+            "--init-token takes the first blank token, which may get a new serial number: leave "
+            "out --token-serial (hsm.token_serial), or initialise the token with the vendor's tool",
+            Exit.USAGE,
+        )
     return partial(
         init_token,
         settings.module,
@@ -305,13 +324,14 @@ def change_pin(
     token_label: Annotated[str, LABEL],
     pin_file: Annotated[Path, PIN_FILE],
     new_pin_file: Annotated[Path, typer.Option(help="A file with the new user PIN.")],
+    token_serial: Annotated[str, SERIAL] = "",
     init_args: Annotated[str, INIT_ARGS] = "",
 ) -> None:
     """Change the user PIN of an HSM token. The node may keep running.
 
     Afterwards, write the new PIN to the node's PIN file. If the command is interrupted, repeat it.
     """
-    settings = token_settings(module, token_label, pin_file, init_args)
+    settings = token_settings(module, token_label, pin_file, init_args, token_serial)
     print_message(
         f"{set_pin(settings, new_pin_file, '--new-pin-file')}: write it to the node's PIN file; "
         "restart the node if it reads a copy, such as a systemd credential"
@@ -341,6 +361,7 @@ def destroy(
     module: Annotated[Path, MODULE],
     token_label: Annotated[str, LABEL],
     pin_file: Annotated[Path, PIN_FILE],
+    token_serial: Annotated[str, SERIAL] = "",
     init_args: Annotated[str, INIT_ARGS] = "",
     cluster_file: Annotated[
         Path | None, typer.Option(help="The cluster.json of the node whose keys you mean.")
@@ -363,7 +384,7 @@ def destroy(
         raise Failure("give both --cluster-file and --node, or neither", Exit.USAGE)
     with failing({ClusterFileError: Exit.USAGE}):
         cluster = load(cluster_file) if cluster_file else None
-    settings = token_settings(module, token_label, pin_file, init_args)
+    settings = token_settings(module, token_label, pin_file, init_args, token_serial)
     with translating(HSM_ERRORS):
         holder = read_holder(settings)
     whose = holder.describe(cluster) if holder else "no node that can be identified"

@@ -25,6 +25,7 @@ from quorumvault_engines.durable_file import replace_file, sync_directory
 
 if TYPE_CHECKING:
     from cluster.membership.cluster_file import ClusterFile
+    from hsm.settings import HsmSettings
     from node.config.node_toml import NodeConfig
 
 PROGRAM: Final = "quorumvault-local"
@@ -74,10 +75,20 @@ def _delegate(name: str, *options: object) -> None:
             raise
 
 
+def _token_settings(config: NodeConfig) -> HsmSettings:
+    from quorumvault.cli.hsm import token_settings
+
+    hsm = config.hsm
+    return token_settings(
+        hsm.module, hsm.token_label, hsm.pin_file, hsm.init_args, hsm.token_serial
+    )
+
+
 def _token_options(config: NodeConfig) -> list[str]:
     return [
         f"--module={config.hsm.module}",
         f"--token-label={config.hsm.token_label}",
+        f"--token-serial={config.hsm.token_serial}",
         f"--init-args={config.hsm.init_args}",
         f"--pin-file={config.hsm.pin_file}",
     ]
@@ -256,11 +267,10 @@ def _is_provisioned(config: NodeConfig, cluster: ClusterFile) -> bool:
     """Refuse the token of another node now, before the custodians type their words."""
     from quorumvault.admin.seats import HSM_ERRORS
     from quorumvault.admin.token_holder import read_holder
-    from quorumvault.cli.hsm import token_settings
 
     _require(config.hsm.pin_file, "write the token's PIN into the file secrets/pin")
     label = config.hsm.token_label
-    settings = token_settings(config.hsm.module, label, config.hsm.pin_file, config.hsm.init_args)
+    settings = _token_settings(config)
     with translating(HSM_ERRORS):
         holder = read_holder(settings)
     if holder and holder != (config.node_id, cluster.life_id):
@@ -293,9 +303,7 @@ def change_pin() -> None:
     old = config.hsm.pin_file
     new = old.with_name("pin.new")
     _require(new, "write the new PIN into it")
-    settings = hsm.token_settings(
-        config.hsm.module, config.hsm.token_label, old, config.hsm.init_args
-    )
+    settings = _token_settings(config)
     if is_writable := os.access(old.parent, os.W_OK):
         replace_file(new, new.read_bytes())  # private and on the disk before the token needs it
     done = hsm.set_pin(settings, new, new.name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 import tempfile
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -16,7 +17,16 @@ from hsm import device
 from hsm.module import get_module
 from hsm.provisioning import with_token
 from tests.support.abilities import memory_folder
-from tests.support.hsm.other_modules import SOFTHSM, VendorModule, nss_token
+from tests.support.hsm.other_modules import (
+    SOFTHSM,
+    VendorModule,
+    kryoptic_configuration,
+    kryoptic_token,
+    nss_token,
+    yubico_libraries,
+    yubihsm_token,
+)
+from tests.support.hsm.yubihsm_device import YubiHsm
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -135,12 +145,24 @@ def vendor(tmp_path_factory: pytest.TempPathFactory) -> VendorModule:
 
 
 @pytest.fixture
+def yubihsm(softhsm: SoftHsm, monkeypatch: pytest.MonkeyPatch) -> Iterator[YubiHsm]:
+    monkeypatch.setenv("LD_LIBRARY_PATH", str(yubico_libraries()))
+    with closing(YubiHsm()) as made:
+        yield made
+        for opened in softhsm.opened:
+            opened.close()
+
+
+@pytest.fixture
 def blank(
-    softhsm: SoftHsm, vendor: VendorModule, monkeypatch: pytest.MonkeyPatch
+    softhsm: SoftHsm,
+    vendor: VendorModule,
+    monkeypatch: pytest.MonkeyPatch,
+    request: pytest.FixtureRequest,
 ) -> Callable[[str], hsm.HsmSettings]:
     """A function that makes an empty token.
 
-    The kind of token is "softhsm", "nss", or the name of a profile in vendor_module.c.
+    The kind of token is "softhsm", "nss", "yubihsm", "kryoptic", or a profile of vendor_module.c.
     """
     monkeypatch.setenv("NSS_MAX_MP_PBE_ITERATION_COUNT", "2")  # NSS stretches the PIN for each key
     vendor.heal()
@@ -149,6 +171,11 @@ def blank(
     def make(name: str) -> hsm.HsmSettings:
         if name == "nss":
             return nss_token(softhsm.root / "nss", "nss-" + secrets.token_hex(6), PIN)
+        if name == "kryoptic":
+            monkeypatch.setenv("KRYOPTIC_CONF", str(kryoptic_configuration(softhsm.root)))
+            return kryoptic_token("kryoptic-" + secrets.token_hex(6), PIN)
+        if name == "yubihsm":
+            return yubihsm_token(request.getfixturevalue("yubihsm"))
         settings = softhsm.blank()
         if name == "softhsm":
             return settings

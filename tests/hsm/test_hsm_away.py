@@ -37,7 +37,7 @@ async def test_a_removed_token_is_detected_and_used_again_without_a_restart(soft
     for round_number in (1, 2):
         take_away(softhsm)
         wait_until(lambda: not made.healthy)
-        with pytest.raises(errors.HsmAway, match="reopens it automatically"):
+        with pytest.raises(errors.HsmAway, match="HSM away"):
             await made.subset_prfs(REGISTRATION_ID)
         with pytest.raises(errors.HsmAway):
             made.read_stamp()

@@ -7,6 +7,7 @@ import os
 import random
 import time
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from pkcs11 import Attribute, KeyType, Mechanism, ObjectClass
@@ -49,6 +50,7 @@ def stamp_objects(token):
         ("needs-locks", KeyType.GENERIC_SECRET, "data"),
         ("nshield", KeyType.SHA512_HMAC, "data"),
         ("yubihsm", KeyType.SHA512_HMAC, "key"),
+        pytest.param("kryoptic", KeyType.GENERIC_SECRET, "data", marks=pytest.mark.gate),
     ],
 )
 async def test_every_supported_device_works_without_special_settings(
@@ -67,7 +69,8 @@ async def test_every_supported_device_works_without_special_settings(
 
     def inspect(token):
         assert (stamps.read(token), stamp_objects(token)) == (b"last", [place])
-        assert token.find_key("identity") in token.calls.find({Attribute.KEY_TYPE: key_type})
+        typed = {Attribute.CLASS: ObjectClass.SECRET_KEY, Attribute.KEY_TYPE: key_type}
+        assert token.find_key("identity") in token.calls.find(typed)
         for key in token.vault_keys():
             for use in (*CIPHER_USES, Attribute.DERIVE, Attribute.EXTRACTABLE):
                 assert token.calls.attribute(key, use) == b"\0"
@@ -310,6 +313,19 @@ def test_a_write_that_fails_at_any_call_loses_no_stamp(softhsm, blank, vendor, b
                 assert stamps.read(token) == left
 
     softhsm.on_token(blank("plain"), play)
+
+
+@pytest.mark.parametrize("storage", ["data-object", "key-ids"])
+def test_every_search_names_a_class_and_finds_stamps_of_both_forms(softhsm, blank, vendor, storage):
+    settings = blank("plain")
+    vendor["searches_without_class"] = 0
+    vendor.fail("C_CreateObject", BUSY, skip=1, late=True)  # The repetition searches first.
+    softhsm.provision(replace(settings, stamp_storage=storage), enrolment=b"first")
+    for other in ("auto", "data-object", "key-ids"):
+        assert softhsm.on_token(replace(settings, stamp_storage=other), stamps.read) == b"first"
+    write = partial(stamps.write, data=b"worker", label=stamps.label_of(0, 2))
+    softhsm.on_token(replace(settings, stamp_storage=storage), write)
+    assert (hsm.destroy(settings), vendor["searches_without_class"]) == (11, 0)
 
 
 def test_a_device_that_truncates_ids_keeps_its_old_stamp(softhsm, blank, monkeypatch):

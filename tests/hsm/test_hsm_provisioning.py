@@ -136,9 +136,10 @@ def test_a_token_can_be_provisioned_again_after_its_keys_were_destroyed(softhsm)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("step", range(1, 11))
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("step", range(1, 21))
 def test_a_failure_at_any_step_leaves_nothing_behind(softhsm, monkeypatch, step):
-    """Steps 1…8 import, 9 generates the node key, 10 writes the stamp."""
+    """Steps 1…8 import, 9 generates a key and 10 writes a stamp, in the rehearsal and again."""
     settings = softhsm.blank()
     done = []
 

@@ -8,11 +8,11 @@ from types import SimpleNamespace
 import pytest
 
 from hsm import device, errors, probation, requests
-from hsm.return_codes import DEVICE_ERROR, GENERAL_ERROR
+from hsm.return_codes import DEVICE_ERROR
+from tests.support.hsm.yubihsm_device import Command, Problem, RefusedError
 from tests.support.waiting import wait_until
 
 REGISTRATION_ID = b"r" * 32
-DEVICE_MEMORY = 0x31
 ALWAYS = 1 << 30
 
 
@@ -37,18 +37,23 @@ def test_only_failures_in_quick_succession_lengthen_the_probation(served_s, expe
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("code", [DEVICE_MEMORY, DEVICE_ERROR, GENERAL_ERROR])
+@pytest.mark.parametrize("problem", [Problem.STORAGE_FAILED, Problem.INVALID_DATA])
 async def test_a_device_that_failed_a_stamp_is_away_until_it_takes_one(
-    softhsm, blank, vendor, code
+    softhsm, blank, yubihsm, problem
 ):
     made = softhsm.start_on(blank("yubihsm"))  # Opening this device creates no object.
-    logins = vendor["logins"]
-    vendor.fail("C_CreateObject", code, ALWAYS)
+    logins = yubihsm.logins
+
+    def refuse(command, _body):
+        if command == Command.PUT_HMAC_KEY:
+            raise RefusedError(problem)
+
+    yubihsm.before = refuse
     with pytest.raises(errors.HsmAway):
         await made.write_stamp(b"new")
-    wait_until(lambda: made.healthy or vendor["logins"] > logins + 1)
+    wait_until(lambda: made.healthy or yubihsm.logins > logins + 1)
     assert (made.healthy, made.stats.reopened) == (False, 0)
-    vendor.heal()
+    yubihsm.before = lambda *_: None
     wait_until(lambda: made.healthy)
 
 

@@ -103,7 +103,7 @@ def test_health_checks_take_a_tenth_of_the_time_and_reach_every_key(softhsm, mon
 
 
 def test_provision_says_how_many_logins_a_slow_device_serves(softhsm, blank, vendor):
-    settings = replace(blank("yubihsm"), stamp_storage="key-ids")
+    settings = replace(blank("plain"), stamp_storage="key-ids")
     vendor["sign_ms"] = 10
     assert softhsm.provision(settings).hmac_ms >= 10
     assert "about 0.4 logins a second" in describe_hmac(243)

@@ -18,7 +18,7 @@ from quorumvault import Vault, WrongPassword
 from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode, run
 from tests.support.hsm.other_modules import SOFTHSM, VendorModule, nss_token
 
-DEVICES = {1: "softhsm", 2: "nss", 3: "cloudhsm", 4: "nshield", 5: "yubihsm"}
+DEVICES = {1: "softhsm", 2: "nss", 3: "cloudhsm", 4: "nshield", 5: "luna"}
 PASSWORD = "a trial with five modules"
 
 

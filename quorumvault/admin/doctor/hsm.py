@@ -147,7 +147,12 @@ def _round_trip(settings: HsmSettings, seat: Seat, shards: int, data_dir: Path |
         return HsmFacts(found, step)
     except errors.HsmRefused as error:
         return HsmFacts(f"the HSM refuses permanently ({error.what})", error.next_step)
-    except (errors.TokenMissing, errors.KeyMissing) as error:
+    except (
+        errors.TokenMissing,
+        errors.TokenAmbiguous,
+        errors.KeyMissing,
+        errors.DeviceFull,
+    ) as error:
         found, _, step = str(error).rpartition(": ")
         return HsmFacts(found, step)
     except HsmError as error:

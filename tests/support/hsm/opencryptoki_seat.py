@@ -13,8 +13,16 @@ from uuid import uuid4
 import hsm
 from hsm import stamps
 from hsm.pin_change import change_pin
+from hsm.provisioning import with_token
+from tests.support.hsm.other_modules import run_python
 
 FACTORY_SO_PIN = hsm.Pin("87654321")
+
+
+def follow_another_process(settings: hsm.HsmSettings, token) -> None:
+    assert stamps.read(token) == b"last"
+    run_python(settings, "stamps.write(token, b'of another process')")
+    assert stamps.read(token) == b"of another process"
 
 
 async def main() -> None:
@@ -33,6 +41,7 @@ async def main() -> None:
         assert len(await device.subset_prfs(b"r" * 32)) == 6
         await device.write_stamp(written)
         device.close()
+    with_token(settings, lambda token: follow_another_process(settings, token))
     sys.stdout.write(f"destroyed {hsm.destroy(settings)} objects\n")
 
 

@@ -1,4 +1,4 @@
-"""The PKCS#11 modules beside SoftHSM: NSS softokn, p11-kit, and vendor_module.c."""
+"""The PKCS#11 modules beside SoftHSM: NSS, p11-kit, Yubico's, Kryoptic and vendor_module.c."""
 
 from __future__ import annotations
 
@@ -7,17 +7,20 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 from pathlib import Path
 
 import pkcs11
 from pkcs11 import _pkcs11
 
-from hsm import HsmSettings, Pin, slots
+from hsm import HsmSettings, Pin, init_token, slots
 from hsm.module import get_module
 from quorumvault.local.cluster import softhsm_module
+from tests.support.hsm import yubihsm_device
 from tests.support.waiting import wait_until
 
 SOFTHSM = softhsm_module()
+KRYOPTIC = Path("/usr/local/lib/quorumvault-kryoptic/libkryoptic_pkcs11.so")
 BUSY, DEVICE_ERROR, NOT_PERMITTED, WRITE_PROTECTED = 0x6, 0x30, 0x68, 0xE2
 ALWAYS = 1 << 30
 _outside_libraries = []
@@ -31,6 +34,18 @@ def outside_session(token) -> pkcs11.Session:
     _outside_libraries.append(library)
     (slot,) = [one for one in library.get_slots() if one.slot_id == token.session.slot]
     return slot.get_token().open(rw=True)
+
+
+def run_python(settings: HsmSettings, expression: str) -> str:
+    """Evaluate an expression of `token` and `stamps` in another process, and return it as text."""
+    script = (
+        "import hsm, pathlib, sys; from hsm import provisioning, stamps\n"
+        "module, label, pin, init_args = sys.argv[1:]\n"
+        "settings = hsm.HsmSettings(pathlib.Path(module), label, hsm.Pin(pin), init_args)\n"
+        f"print(provisioning.with_token(settings, lambda token: {expression}))"
+    )
+    token = [settings.module, settings.token_label, settings.pin.reveal(), settings.init_args]
+    return subprocess.check_output([sys.executable, "-c", script, *token], text=True).strip()
 
 
 def _libraries(name: str) -> list[Path]:
@@ -52,6 +67,37 @@ def nss_token(folder: Path, label: str, pin: str) -> HsmSettings:
 
     module.call(set_password)
     return HsmSettings(found[0], label, Pin(pin), init_args)
+
+
+def yubico_libraries() -> Path:
+    """Return the folder that LD_LIBRARY_PATH must name in a process that uses a YubiHSM."""
+    found = list(Path("/usr/local/lib/quorumvault-yubihsm/usr/lib").glob("*-linux-*"))
+    assert found, "Yubico's library is missing: run deploy/system-packages.sh --hsms"
+    return found[0]
+
+
+def yubihsm_token(*devices: yubihsm_device.YubiHsm) -> HsmSettings:
+    """Return the settings for simulated devices, and let this process find Yubico's libraries."""
+    folder = yubico_libraries()
+    for name in ("libyubihsm.so.2", "libyubihsm_http.so.2"):
+        ctypes.CDLL(str(folder / name))
+    connectors = " ".join(f"connector={device.url}" for device in devices)
+    module = folder / "pkcs11/yubihsm_pkcs11.so"
+    return HsmSettings(module, "YubiHSM", Pin(yubihsm_device.PIN), f"{connectors} noproxy=*")
+
+
+def kryoptic_configuration(folder: Path) -> Path:
+    """Write the file for KRYOPTIC_CONF, which gives Kryoptic one blank token."""
+    assert KRYOPTIC.exists(), "Kryoptic is missing: run deploy/system-packages.sh --hsms"
+    path = folder / "kryoptic.conf"
+    path.write_text(f'[[slots]]\nslot = 1\ndbtype = "sqlite"\ndbargs = "{folder}/kryoptic.sql"\n')
+    return path
+
+
+def kryoptic_token(label: str, pin: str) -> HsmSettings:
+    """Initialise the token that KRYOPTIC_CONF names."""
+    init_token(KRYOPTIC, token_label=label, so_pin=Pin("officer-pin"), pin=Pin(pin))
+    return HsmSettings(KRYOPTIC, label, Pin(pin))
 
 
 class VendorModule:

@@ -10,7 +10,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from hsm import HsmError, login, stamps
+from hsm import HsmError, login, softhsm_header, stamps
 from hsm.provisioning import with_token
 from hsm.settings import HsmSettings, Pin, PinSource
 
@@ -29,6 +29,7 @@ def main(module: str, label: str, init_args: str, storage: str, folder: str, rou
     settings = HsmSettings(
         Path(module), label, Pin("unused"), init_args, stamp_storage=storage, pin_source=source
     )
+    softhsm_header.DIRECTORY_WAIT_S = 0.2
     try_pin = login._try_pin
     login._try_pin = lambda *args: os.write(1, b"login\n") and try_pin(*args)
     for index in range(WORKERS):

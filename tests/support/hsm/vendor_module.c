@@ -19,7 +19,7 @@
  * `fail_code`. With `fail_late`, they take effect first. */
 char fail_name[32];
 long fail_skip, fail_count, fail_code, fail_late;
-long logins, wrong_pins, unwraps;
+long logins, wrong_pins, unwraps, searches_without_class;
 /* After each new token object, the next `lag` searches do not find it, and as many reads of it
  * fail: they reach an HSM of the cluster that does not have it yet. */
 long lag;
@@ -34,16 +34,14 @@ static CK_FUNCTION_LIST own, *real;
 static char profile[32];
 static CK_OBJECT_HANDLE fresh, wrapping_key;
 static long missed_searches, missed_reads;
-static int uses_lock, kept_lock;
 static CK_BBOOL no = CK_FALSE, yes = CK_TRUE;
 static CK_OBJECT_CLASS secret_key = CKO_SECRET_KEY;
 static CK_MECHANISM key_wrap = {CKM_AES_KEY_WRAP, NULL, 0};
 static CK_KEY_TYPE generic = CKK_GENERIC_SECRET;
-static CK_ULONG key_bytes = 64;
 static const CK_ATTRIBUTE_TYPE cipher_uses[] = {CKA_ENCRYPT, CKA_DECRYPT, CKA_WRAP, CKA_UNWRAP};
 
 static int is(const char *name) { return !strcmp(profile, name); }
-static int minimal(void) { return is("cloudhsm") || is("yubihsm") || is("cloudkms"); }
+static int minimal(void) { return is("cloudhsm") || is("cloudkms"); }
 
 static int fails(const char *name)
 {
@@ -80,25 +78,14 @@ static CK_RV translate(struct template *t, CK_ATTRIBUTE *items, CK_ULONG count)
 {
 	memcpy(t->items, items, count * sizeof *items);
 	t->count = count;
-	if (kept_lock) /* the real library would wait for ever */
-		return CKR_GENERAL_ERROR;
 	if (is("old-attributes") && get(t, CKA_COPYABLE))
 		return CKR_ATTRIBUTE_TYPE_INVALID;
-	if (is("yubihsm") && (get(t, CKA_COPYABLE) || get(t, CKA_MODIFIABLE)))
-		return CKR_ATTRIBUTE_VALUE_INVALID;
-	if (VALUE(t, CKA_CLASS, CK_ULONG) == CKO_DATA) {
-		int private = VALUE(t, CKA_PRIVATE, CK_BBOOL);
-		kept_lock = is("yubihsm") && private && uses_lock;
-		return is("cloudhsm") || (is("yubihsm") && private) ? CKR_ATTRIBUTE_VALUE_INVALID : CKR_OK;
-	}
+	if (VALUE(t, CKA_CLASS, CK_ULONG) == CKO_DATA)
+		return is("cloudhsm") ? CKR_ATTRIBUTE_VALUE_INVALID : CKR_OK;
 	int hmac = VALUE(t, CKA_KEY_TYPE, CK_ULONG) == HMAC_KEY;
 	CK_ATTRIBUTE *id = get(t, CKA_ID);
-	if (hmac ? is("cloudhsm") : is("yubihsm"))
+	if (hmac && is("cloudhsm"))
 		return CKR_TEMPLATE_INCONSISTENT;
-	if (is("yubihsm") && get(t, CKA_VALUE_LEN))
-		return CKR_ATTRIBUTE_TYPE_INVALID;
-	if (is("yubihsm") && (!VALUE(t, CKA_TOKEN, CK_BBOOL) || (id && id->ulValueLen > 256)))
-		return CKR_ATTRIBUTE_VALUE_INVALID;
 	if (is("nshield") && !hmac)
 		get(t, CKA_SIGN)->pValue = &no;
 	if (is("short-ids") && id)
@@ -192,8 +179,6 @@ static CK_RV generate(CK_SESSION_HANDLE s, CK_MECHANISM *asked, CK_ATTRIBUTE *it
 	if (asked->mechanism != (is("nshield") ? NSHIELD_KEY_GEN : mechanism.mechanism))
 		return CKR_MECHANISM_INVALID;
 	get(&t, CKA_KEY_TYPE)->pValue = &generic;
-	if (is("yubihsm"))
-		t.items[t.count++] = (CK_ATTRIBUTE){CKA_VALUE_LEN, &key_bytes, sizeof key_bytes};
 	return created(CALL(C_GenerateKey, s, &mechanism, t.items, t.count, out), &t, out);
 }
 
@@ -257,6 +242,14 @@ static CK_RV destroy(CK_SESSION_HANDLE s, CK_OBJECT_HANDLE object)
 	return CALL(C_DestroyObject, s, object);
 }
 
+static CK_RV find_init(CK_SESSION_HANDLE s, CK_ATTRIBUTE *items, CK_ULONG count)
+{
+	struct template t = {.count = count};
+	memcpy(t.items, items, count * sizeof *items);
+	searches_without_class += !get(&t, CKA_CLASS);
+	return real->C_FindObjectsInit(s, items, count);
+}
+
 static CK_RV find(CK_SESSION_HANDLE s, CK_OBJECT_HANDLE *out, CK_ULONG most, CK_ULONG *count)
 {
 	CK_RV rv = CALL(C_FindObjects, s, out, most, count);
@@ -278,7 +271,7 @@ static CK_RV initialize(void *given)
 	CK_C_INITIALIZE_ARGS arguments = *(CK_C_INITIALIZE_ARGS *)given;
 	snprintf(profile, sizeof profile, "%s", (char *)arguments.pReserved);
 	arguments.pReserved = NULL;
-	uses_lock = arguments.flags & CKF_OS_LOCKING_OK, kept_lock = 0;
+	int uses_lock = arguments.flags & CKF_OS_LOCKING_OK;
 	return is("needs-locks") && !uses_lock ? CKR_CANT_LOCK : CALL(C_Initialize, &arguments);
 }
 
@@ -300,6 +293,7 @@ CK_RV C_GetFunctionList(CK_FUNCTION_LIST **list)
 	own.C_UnwrapKey = unwrap;
 	own.C_CopyObject = copy;
 	own.C_DestroyObject = destroy;
+	own.C_FindObjectsInit = find_init;
 	own.C_FindObjects = find;
 	own.C_GetAttributeValue = attributes;
 	own.C_Sign = sign;
