@@ -26,7 +26,7 @@ from hsm.errors import (
 )
 from hsm.key_names import LABEL_PREFIX
 from hsm.login import log_in
-from hsm.return_codes import CHECK_POLICY
+from hsm.return_codes import ATTRIBUTE_VALUE_INVALID, CHECK_POLICY
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -180,8 +180,17 @@ class OpenToken:
             # stored such stamps, and only this search loads the ids of another process's keys.
             found = [one for one in self.calls.find(data) if self._has_label(one, label)]
         else:
-            found = self.calls.find({**data, **named})
+            found = self._find_data({**data, **named})
         return found + self.calls.find({**_TOKEN_KEYS, **private, **named})
+
+    def _find_data(self, template: Template) -> list[Handle]:
+        """A device that calls the class of data objects invalid cannot hold one."""
+        try:
+            return self.calls.find(template)
+        except HsmRefused as refusal:
+            if refusal.code != ATTRIBUTE_VALUE_INVALID:
+                raise
+            return []
 
     def _has_label(self, handle: Handle, label: str | None) -> bool:
         """Whether an object still exists, and has this label or, for None, any."""

@@ -247,6 +247,8 @@ static CK_RV find_init(CK_SESSION_HANDLE s, CK_ATTRIBUTE *items, CK_ULONG count)
 	struct template t = {.count = count};
 	memcpy(t.items, items, count * sizeof *items);
 	searches_without_class += !get(&t, CKA_CLASS);
+	if (is("cloudhsm") && get(&t, CKA_CLASS) && VALUE(&t, CKA_CLASS, CK_ULONG) == CKO_DATA)
+		return CKR_ATTRIBUTE_VALUE_INVALID;
 	return real->C_FindObjectsInit(s, items, count);
 }
 
