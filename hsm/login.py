@@ -111,6 +111,8 @@ def _try_pin(module: Module, token: slots.Token, session: slots.Session, pin: Pi
         return
     if code in codes.PIN_UNUSABLE:
         raise PinLocked(token.label)
+    if code in codes.PIN_MALFORMED:
+        raise PinWrong(token.label, "look up the allowed length and characters of a PIN")
     is_yubihsm = token.model == yubihsm.MODEL
     if code in codes.PIN_WRONG or (is_yubihsm and code == codes.ARGUMENTS_BAD):
         raise _pin_wrong(token, pin)

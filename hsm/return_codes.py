@@ -22,7 +22,8 @@ USER_ALREADY_LOGGED_IN: Final = 0x100
 BUFFER_TOO_SMALL: Final = 0x150
 FUNCTION_REJECTED: Final = 0x200
 
-PIN_WRONG: Final = {0xA0: "PIN_INCORRECT", 0xA1: "PIN_INVALID", 0xA2: "PIN_LEN_RANGE"}
+PIN_MALFORMED: Final = {0xA1: "PIN_INVALID", 0xA2: "PIN_LEN_RANGE"}
+PIN_WRONG: Final = {0xA0: "PIN_INCORRECT", **PIN_MALFORMED}
 """The answers of C_Login to a wrong PIN."""
 PIN_UNUSABLE: Final = {
     0xA3: "PIN_EXPIRED",
@@ -38,7 +39,7 @@ BUSY_READING: Final = {*BUSY, DEVICE_ERROR}
 """The answers of C_GetAttributeValue from a throttled CloudHSM (AWS's known issue ki-pkcs11-15)."""
 BUSY_CREATING: Final = {"Kryoptic Project": {*BUSY, DEVICE_MEMORY}}
 """By manufacturer, where BUSY is not all. Kryoptic answers so while another process writes."""
-_BAD_PIN: Final = {0xA1: "PIN_INVALID", 0xA2: "PIN_LEN_RANGE", 0x1B8: "PIN_TOO_WEAK"}
+_BAD_PIN: Final = {**PIN_MALFORMED, 0x1B8: "PIN_TOO_WEAK"}
 _PERMANENT: Final = {
     ARGUMENTS_BAD: "ARGUMENTS_BAD",
     0x10: "ATTRIBUTE_READ_ONLY",

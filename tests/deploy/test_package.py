@@ -105,7 +105,12 @@ def test_a_stamped_wheel_has_the_version_and_lists_the_commit_file(tmp_path):
 
 @pytest.mark.parametrize(
     ("options", "disables"),
-    [("--yes", True), ("--token-label old", False), ("--token-label=old", False)],
+    [
+        ("--yes", True),
+        ("--token-label old", False),
+        ("--token-label=old", False),
+        ("--token-serial 7", False),
+    ],
 )
 def test_destroying_another_token_leaves_the_node_enabled(options, disables):
     """After a restore, the same machine may have the old token and the new node."""

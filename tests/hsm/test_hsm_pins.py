@@ -100,6 +100,16 @@ def test_the_command_changes_the_pin_and_can_be_repeated(softhsm, blank, name):
     softhsm.hsm(replace(settings, pin=Pin(NEW))).start()
 
 
+@pytest.mark.parametrize(
+    ("code", "step"), [(0xA1, "allowed length"), (0xA2, "allowed length"), (0x7, "form of the PIN")]
+)
+def test_a_pin_of_the_wrong_form_gets_its_own_advice(softhsm, blank, vendor, code, step):
+    settings = blank("plain")
+    vendor.fail("C_Login", code)
+    with pytest.raises(errors.HsmError, match=step):
+        log_in(softhsm, settings)
+
+
 @pytest.mark.parametrize("took_effect", [False, True])
 def test_repeating_an_interrupted_pin_change_completes_it(blank, vendor, took_effect):
     settings = blank("plain")

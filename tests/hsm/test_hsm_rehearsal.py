@@ -14,8 +14,9 @@ from hsm.key_names import held_names
 from hsm.token import OpenToken
 from tests.hsm.conftest import ENROLMENT, SO_PIN
 from tests.support import ROOT
-from tests.support.hsm.other_modules import ALWAYS, DEVICE_ERROR, WRITE_PROTECTED
+from tests.support.hsm.other_modules import ALWAYS, DEVICE_ERROR, SOFTHSM, WRITE_PROTECTED
 from tests.support.hsm.yubihsm_device import RIGHTS
+from tests.support.node import node_folders
 
 pytestmark = pytest.mark.slow
 
@@ -196,3 +197,27 @@ def test_a_new_token_is_rehearsed_after_its_creation_and_said_to_stay(softhsm, b
     assert labels_on(softhsm, settings).isdisjoint(SEAT_LABELS)
     softhsm.provision(settings)
     assert hsm.destroy(settings) == 10
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "says"),
+    [
+        ([], 8, "is provisioned already"),
+        (["--token-serial=42"], 2, "with serial number '42'"),
+        (["--init-token"], 8, "exists already"),
+        (["--init-token", "--token-serial=42"], 2, "leave out --token-serial"),
+    ],
+)
+def test_the_command_refuses_a_token_before_it_reads_words(node, options, code, says):
+    root, package = node.root, node.authority / "seats/seat-1.package"
+    ended, _, said = node.run(
+        "hsm", "provision", f"--cluster-file={root}/cluster.json", "--node=1",
+        f"--package={package}", f"--module={SOFTHSM}", "--token-label=seat-1",
+        f"--pin-file={root}/pin", f"--so-pin-file={root}/so-pin", "--words-file=missing", *options,
+    )  # fmt: skip
+    assert (ended, says in said) == (code, True), said
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    return node_folders.make(tmp_path_factory.mktemp("node"))
