@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from cluster.membership.cluster_file import MAX_SHARDS
 from cluster.vault_backup.comparison import Relation
-from cluster.vault_backup.document import DocumentId, Number, UnixTime
+from cluster.vault_backup.document import ID_PATTERN, DocumentId, Number, UnixTime
 from cluster.vault_backup.ended_list import Indices
 from cluster.vault_backup.shard_file import HEAD_BYTES, ShardFile
 
@@ -104,6 +104,20 @@ class Stored(Struct, frozen=True, forbid_unknown_fields=True):
     """Whether complete lists of ended registrations from two nodes were stored just now."""
 
 
+MAX_WANTED: Final = 9
+"""The backups that a node may ask about: the newest one, and the lost ones that it remembers."""
+_Ids: TypeAlias = Annotated[str, Meta(pattern=rf"\A(({ID_PATTERN}),?){{0,{MAX_WANTED}}}\Z")]
+
+
+class Wanted(Struct, frozen=True):
+    """The answer to `Stored`: backups that the command should ask the storage for by name.
+
+    A listing may be outdated, so it cannot show that a backup is lost.
+    """
+
+    wanted: Annotated[list[DocumentId], Meta(max_length=MAX_WANTED)] = []
+
+
 class Newest(Struct, frozen=True):
     """The two newest whole backups of one storage. The fields are in the query of `Stored`."""
 
@@ -111,6 +125,12 @@ class Newest(Struct, frozen=True):
     """Tells the storages of a vault apart."""
     newest: DocumentId | None = None
     previous: DocumentId | None = None
+    by_name: bool = False
+    """The command answers `Wanted` with a second report. Commands before 0.9.0 do not."""
+    whole: _Ids = ""
+    """The backups that it has asked the storage for by name, and found whole."""
+    gone: _Ids = ""
+    """Those that it has found missing or damaged."""
 
     def lacks(self, backup_id: str) -> bool:
         """Whether a backup would be one of the two if it still existed, but is not."""

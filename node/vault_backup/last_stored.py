@@ -15,9 +15,12 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from cryptography import x509
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cluster.membership.cluster_file import split_address
 from cluster.vault_backup.document import UnixTime  # noqa: TC001 - msgspec reads the annotations
+from node.monitoring.judge import BACKUP_LOST_S
+from node.vault_backup.calls import MAX_WANTED
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs.values import is_loopback
 
@@ -34,12 +37,43 @@ MAX_STORAGES: Final = 8
 """The storages that are remembered. The one that was reported least recently is forgotten."""
 
 
+class _Loss(Struct, frozen=True):
+    storage: str
+    id: str
+    at: UnixTime
+
+
 class _Times(Struct, frozen=True):
     backup: UnixTime = 0
     ended: UnixTime = 0
     lost: UnixTime = 0
     newest: dict[str, str] = {}
     """The id of the newest backup, by storage."""
+    losses: list[_Loss] = []
+    """The recently lost backups that have not returned, oldest first."""
+
+
+def _compared(times: _Times, found: Newest, now: int) -> tuple[_Times, list[str]]:
+    """Note the losses and returns that a report shows, and return the ids that it leaves open."""
+    whole = {found.newest, found.previous, *found.whole.split(",")}
+    gone = found.gone.split(",")
+    losses = [x for x in times.losses if x.storage != found.storage or x.id not in whole]
+    lost = times.lost if losses == times.losses else max((x.at for x in losses), default=0)
+    losses = [each for each in losses if now - each.at < BACKUP_LOST_S]
+    wanted = [x.id for x in losses if x.storage == found.storage and x.id not in gone]
+    newest = dict(times.newest)
+    known = newest.pop(found.storage, "")
+    newest[found.storage] = found.newest or ""
+    if found.lacks(known):
+        if known in whole:
+            newest[found.storage] = max(known, found.newest or "")
+        elif known in gone or not found.by_name:
+            lost, losses = now, [*losses, _Loss(found.storage, known, now)]
+        else:
+            newest[found.storage] = known
+            wanted.append(known)
+    newest = dict(list(newest.items())[-MAX_STORAGES:])
+    return replace(times, lost=lost, newest=newest, losses=losses[1 - MAX_WANTED :]), wanted
 
 
 class LastStored:
@@ -81,27 +115,26 @@ class LastStored:
 
     @property
     def lost_at_s(self) -> int:
-        """When a backup last vanished from its storage; 0 if none has."""
+        """When a backup last vanished from its storage; 0 if none has, or if it has returned."""
         return self._times.lost
 
     async def update(
         self, stored: Stored, certificate: bytes, clock_offset_s: int, found: Newest | None
-    ) -> None:
-        """Update and save the times from the backup command's report and certificate (DER)."""
+    ) -> list[str]:
+        """Update and save the times from the backup command's report and certificate (DER).
+
+        Return the backups that the command should ask the storage for by name.
+        """
         self.certificate_end = x509.load_der_x509_certificate(certificate).not_valid_after_utc
         self._clock_offset.set(clock_offset_s)
         now, self._is_expected = int(time.time()), True
-        lost, newest = self._times.lost, dict(self._times.newest)
-        if found is not None:
-            if found.lacks(newest.pop(found.storage, "")):
-                lost = now
-            newest[found.storage] = found.newest or ""
-        self._times = _Times(
+        times, wanted = (self._times, []) if found is None else _compared(self._times, found, now)
+        self._times = replace(
+            times,
             backup=0 if stored.backup_age_s is None else max(0, now - stored.backup_age_s),
-            ended=now if stored.ended else self._times.ended,
-            lost=lost,
-            newest=dict(list(newest.items())[-MAX_STORAGES:]),
+            ended=now if stored.ended else times.ended,
         )
         data = msgspec.json.encode(self._times)
         with suppress(OSError):  # a full disk has its own alert
             await asyncio.to_thread(replace_file, self._path, data, concurrent=True)
+        return wanted

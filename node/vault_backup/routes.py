@@ -49,8 +49,8 @@ class BackupRoutes:
                     answer = msgspec.json.encode(await self.source.compare(call))
                 case calls.Stored():
                     offset_s, newest = _clock_offset_s(request), _newest(request)
-                    await self.last_stored.update(call, certificate, offset_s, newest)
-                    answer = b"{}"
+                    wanted = await self.last_stored.update(call, certificate, offset_s, newest)
+                    answer = msgspec.json.encode(calls.Wanted(wanted))
                 case _:
                     assert_never(call)
         except CertificateError as error:
@@ -92,9 +92,9 @@ def _newest(request: web.BaseRequest) -> calls.Newest | None:
     if "storage" not in request.query:
         return None
     try:
-        return msgspec.convert(dict(request.query), calls.Newest)
+        return msgspec.convert(dict(request.query), calls.Newest, strict=False)
     except msgspec.ValidationError as error:
-        text = "give storage as 16 hexadecimal digits, and newest and previous as ids of backups"
+        text = "give storage as 16 hexadecimal digits, and the other fields as ids of backups"
         raise BackupRefused(400, "malformed", text) from error
 
 

@@ -1,12 +1,14 @@
 """What a node concludes from the reports of the backup command."""
 
+import ssl
 from types import SimpleNamespace
 
 import pytest
+import trustme
 
 from cluster.vault_backup.document import new_id
 from node.monitoring.metrics import Metrics
-from node.vault_backup.calls import Newest
+from node.vault_backup.calls import Newest, Stored
 from node.vault_backup.last_stored import LastStored
 
 
@@ -43,3 +45,45 @@ def test_a_known_backup_is_lost_unless_it_is_there_or_two_newer_ones_are(
 ):
     found = Newest("0" * 16, *(new_id(hour * 3600, 1) for hour in newest_first))
     assert found.lacks(new_id(known * 3600, 1) if known else "") == is_lost
+
+
+OLD, NEW, NEXT, LAST = (new_id(hour * 3600, 1) for hour in range(1, 5))
+CERTIFICATE = ssl.PEM_cert_to_DER_cert(trustme.CA().cert_pem.bytes().decode())
+
+
+@pytest.fixture
+async def report(tmp_path):
+    """Reports to a node that knows NEW and restarts each time. Returns its questions and alarm."""
+
+    async def send(*listed, storage="0" * 16, by_name=True, **asked):
+        node = LastStored(tmp_path, Metrics(version="1", seats=[1]), SimpleNamespace(nodes=[]))
+        found = Newest(storage, *listed, by_name=by_name, **asked)
+        return await node.update(Stored(0, ended=True), CERTIFICATE, 0, found), node.lost_at_s > 0
+
+    assert await send(NEW, OLD) == ([], False)
+    return send
+
+
+async def test_a_backup_that_only_the_listing_lacks_is_not_lost(report):
+    assert await report(OLD) == ([NEW], False)
+    assert await report(OLD, whole=NEW) == ([], False)
+    assert await report(OLD) == ([NEW], False)
+
+
+async def test_the_alarm_ends_only_when_the_lost_backup_itself_returns(report):
+    assert await report(OLD, gone=NEW) == ([], True)
+    assert await report(NEXT, OLD) == ([NEW], True)
+    assert await report(NEW, storage="1" * 16) == ([], True)
+    assert await report(LAST, NEXT, whole=NEW) == ([], False)
+
+
+async def test_the_alarm_stays_until_both_of_two_lost_backups_have_returned(report):
+    await report(OLD, gone=NEW)
+    await report(gone=OLD)
+    assert await report(NEW) == ([OLD], True)
+    assert await report(NEW, OLD) == ([], False)
+
+
+async def test_the_listing_of_an_older_command_still_shows_a_loss_and_its_end(report):
+    assert await report(OLD, by_name=False) == ([], True)
+    assert await report(NEW, OLD, by_name=False) == ([], False)

@@ -175,6 +175,27 @@ def test_only_a_backup_that_vanishes_is_an_alarm_and_a_new_one_does_not_clear_it
     assert "docs/runbooks/BackupLost.md" in overview.runbooks
 
 
+@pytest.mark.usefixtures("_forget_the_loss")
+def test_a_backup_is_lost_only_while_the_storage_lacks_it_by_name(
+    killable_vault, repository, tmp_path, monkeypatch
+):
+    vault = killable_vault
+    lost = partial(gauge, vault, 1, "backup_lost_timestamp_seconds")
+    back_up(vault, repository)
+    newest = repository.storage.folder / repository.manifest_name(repository.backups()[0].id)
+    with monkeypatch.context() as outdated:
+        outdated.setattr(type(repository), "confirmed", lambda *_: iter(()))
+        back_up(vault, repository, "--ended-only")
+    assert lost() == 0
+
+    newest.rename(tmp_path / "away")
+    back_up(vault, repository, "--ended-only")
+    assert lost() > 0
+    (tmp_path / "away").rename(newest)
+    back_up(vault, repository, "--ended-only")
+    assert lost() == 0
+
+
 def test_a_restarted_survivor_can_be_backed_up_without_a_quorum(killable_vault, repository):
     vault = killable_vault
     register_and_delete(vault)

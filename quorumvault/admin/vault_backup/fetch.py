@@ -12,8 +12,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cached_property
-from itertools import islice
+from functools import cache, cached_property
 from statistics import median_low
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
@@ -378,12 +377,27 @@ class BackupFetcher:
             age_s = self.repository.age_s(self.now(), epoch)
             body = msgspec.json.encode(calls.Stored(None if age_s is None else int(age_s), ended))
             ids = (each.id for each in self.repository.confirmed(self.now()))
-            fields = msgspec.structs.asdict(calls.Newest(self._storage_digest(), *islice(ids, 2)))
-            fields[calls.Stored.CLOCK_OFFSET] = self.clock_offset_s
-            query = urlencode({name: value for name, value in fields.items() if value})
-            for node in self._nodes:
-                pool.submit(self.client.call, node, "POST", f"{calls.Stored.PATH}?{query}", body)
+            newest, previous = next(ids, None), next(ids, None)
+            listed = calls.Newest(self._storage_digest(), newest, previous, by_name=True)
+            answers = {pool.submit(self._tell, node, body, listed): node for node in self._nodes}
+            is_whole = cache(self.repository.is_whole)
+            for answer in as_completed(answers):
+                if wanted := answer.result():
+                    whole = ",".join(each for each in wanted if is_whole(each))
+                    gone = ",".join(each for each in wanted if not is_whole(each))
+                    checked = replace(listed, whole=whole, gone=gone)
+                    pool.submit(self._tell, answers[answer], body, checked)
         return age_s
+
+    def _tell(self, node: int, body: bytes, found: calls.Newest) -> list[str]:
+        """Send one report, and return the backups that the node wants to be asked for by name."""
+        fields = msgspec.structs.asdict(found) | {calls.Stored.CLOCK_OFFSET: self.clock_offset_s}
+        query = urlencode({name: value for name, value in fields.items() if value})
+        answer = self.client.call(node, "POST", f"{calls.Stored.PATH}?{query}", body)
+        with suppress(Unintelligible):
+            if isinstance(answer, bytes):
+                return decode(answer, calls.Wanted).wanted
+        return []
 
     def _storage_digest(self) -> str:
         """One path names another folder on each machine, so the machine's name is included."""

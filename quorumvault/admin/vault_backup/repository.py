@@ -120,6 +120,10 @@ class Repository:
             if manifest and manifest.summary.barrier and is_past:
                 yield manifest.summary
 
+    def is_whole(self, backup_id: str) -> bool:
+        """Ask for each file of a backup by name, because a listing may be outdated."""
+        return self._judge(backup_id, {}).manifest is not None
+
     def _judge(self, backup_id: str, sizes: dict[str, int]) -> VaultBackup:
         name = f"backup.json of backup {backup_id}"
         try:
