@@ -16,7 +16,7 @@ from cluster import duties
 from cluster.raft.alarms import critical_runbook
 from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS
 from node.monitoring.untrusted import cut
-from node.monitoring.verdict import OVERLOADED, SYNC, Alarm, ranges, unseen
+from node.monitoring.verdict import OVERLOADED, SYNC, Alarm, ranges, restart_advice, unseen
 from quorumvault_engines.text import printable
 from quorumvault_engines.version import describe
 
@@ -40,6 +40,8 @@ MIN_CLOCKS: Final = 3
 """Of two clocks that differ, either may be the wrong one."""
 TICKET_DAYS: Final = 30
 PAGE_DAYS: Final = 7
+LATE_SHARE: Final = 0.25
+"""ACME clients renew a certificate when a third or half of its life is left."""
 MAX_HOST_ALARMS: Final = 4
 """Warnings shown for each node; the others are only counted."""
 MAX_LINE: Final = 200
@@ -132,8 +134,7 @@ def _of_silent(nodes: Sequence[NodeLine]) -> Iterator[Alarm]:
     for node in nodes:
         if not node.reachable:
             yield Alarm("critical", f"{node.name} does not answer: {node.detail}", "NodeDown")
-    if running := unseen(nodes):
-        text = f"do not restart node {ranges(running)}, which the other nodes still hear"
+    for text in restart_advice(nodes):
         yield Alarm("critical", text, "NodeDown")
 
 
@@ -358,10 +359,15 @@ def _of_authority(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
         yield Alarm("warning", text, "AuthorityExpires", degrades=False)
 
 
+def is_renewal_late(days_left: int, share_left: float | None) -> bool:
+    """Judge a public certificate, which may last only days. Older versions report no share."""
+    return days_left < PAGE_DAYS and (share_left is None or share_left <= LATE_SHARE)
+
+
 def _of_certificates(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
     ends: list[tuple[str, int]] = [(each.name, each.days_left) for each in report.certificates]
     public = report.public_certificate_days_left
-    if public is not None and public < PAGE_DAYS:  # ACME clients renew within the last 30 days
+    if public is not None and is_renewal_late(public, report.public_certificate_share_left):
         ends.append(("public", public))
     for name, days in ends:
         if days >= TICKET_DAYS:

@@ -16,6 +16,7 @@ from prometheus_client.registry import Collector
 from cluster.storage.disk_space import SpaceLevel
 from hsm.requests import Operation, OperationStats
 from node.monitoring.capacity import used_shares
+from node.monitoring.usable import Fitness
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -91,12 +92,31 @@ def duty_metrics(supervisor: Supervisor) -> Iterator[Metric]:
     yield _counter("duty_errors", text, [((name,), errors[name]) for name in errors], "duty")
 
 
+def _is_usable(inputs: HealthInputs, checks: Sequence[HealthCheck]) -> bool:
+    failed = {check.name for check in checks if not check.ok}
+    status = inputs.status
+    # A leader that is cut off passes the check `quorum` until it steps down.
+    has_majority = 2 * sum(peer.connected for peer in status.peers) >= len(status.peers)
+    takes_part = has_majority and "quorum" not in failed and not _shards_joining(status)
+    fitness = Fitness(failed, status.room is SpaceLevel.FULL, inputs.stopping)
+    return fitness.is_usable(takes_part=takes_part)
+
+
+def _shards_joining(status: HostStatus) -> int:
+    return sum(status.node_id not in g.voters or not g.ledger_complete for g in status.groups)
+
+
 def health_metrics(inputs: HealthInputs, checks: Sequence[HealthCheck]) -> Iterator[Metric]:
     """The health checks and their inputs."""
     status, space = inputs.status, inputs.space
     is_draining = inputs.stopping or inputs.drained
     for name, text, number in (
         ("ready", "1 when the node can serve.", all(check.ok for check in checks)),
+        (
+            "usable",
+            "1 when the vault can count on this node if another one fails.",
+            _is_usable(inputs, checks),
+        ),
         ("hsm_up", "1 when the HSM works.", inputs.hsm),
         ("draining", "1 when the node is drained or stopping: it refuses requests.", is_draining),
         (
@@ -239,6 +259,15 @@ def certificate_metrics(running: RunningConfig, backup: dt.datetime | None) -> I
         [((name,), end.timestamp()) for name, end in ends.items()],
         "certificate",
     )
+    starts = {"node": pair.first_to_expire.not_valid_before_utc}
+    if running.public is not None:
+        starts["public"] = running.public.chain[0].not_valid_before_utc
+    yield _gauge(
+        "tls_not_before_timestamp_seconds",
+        "When the certificate in use became valid, as Unix time.",
+        [((name,), start.timestamp()) for name, start in starts.items()],
+        "certificate",
+    )
 
 
 def agreement_metrics(cluster: ClusterFile, settings: Mapping[str, str]) -> Iterator[Metric]:
@@ -273,7 +302,7 @@ def host_metrics(status: HostStatus) -> Iterator[Metric]:
         (
             "shards_joining",
             "Shards in which this node has no vote yet, or cannot give shares yet.",
-            sum(status.node_id not in g.voters or not g.ledger_complete for g in status.groups),
+            _shards_joining(status),
         ),
         ("proposals_open", "This node's proposals that await a result.", status.proposals),
         (

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Final, Literal
 from msgspec.structs import replace
 
 from node.monitoring.alarms import alarms, shortage
-from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.reachability import Reachability
+from node.monitoring.usable import Fitness
 from node.monitoring.verdict import LEADER, BackupLine, NodeLine, Overview, ShardLine, Silent
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ def _shard_line(
         node
         for node in seen.voters
         if node in groups
-        and _is_sound(reports[node])
+        and Fitness.of(reports[node]).is_sound
         and leader is not None
         and groups[node].leader  # a node that claims to lead while no other follows is no leader
         and (node == leader or links.both_ways(node, leader))
@@ -120,7 +120,7 @@ def _shard_line(
     majority = len(seen.voters) // 2 + 1
     threshold = links.members // 2 + 1  # cluster_file.THRESHOLD_OF_SEATS
     # A registration needs the client listeners of `threshold` share servers.
-    usable = {each.seat for each in servers if _passes(each, CLIENT_CHECKS)}
+    usable = {each.seat for each in servers if Fitness.of(each).is_usable(takes_part=True)}
     return ShardLine(
         shard=shard,
         leader=leader,
@@ -152,22 +152,6 @@ def _leader(groups: Mapping[int, GroupLine], links: Reachability) -> int | None:
         leader = mode(named)
         return leader if groups[leader].leader and not links.in_minority(leader) else None
     return max(claims, key=lambda node: claims[node], default=None)
-
-
-def _is_sound(report: StatusReport) -> bool:
-    """The shard can count on this node when another one fails."""
-    return (
-        report.hsm.healthy
-        and report.hash_agreement == "agrees"
-        and report.room != "full"
-        and not report.leaving
-        and _passes(report, ("raft", "caught-up", "certificate"))
-    )
-
-
-def _passes(report: StatusReport, checks: Iterable[str]) -> bool:
-    """None of these checks fails; an older version does not report all of them."""
-    return all(report.checks[name].ok for name in checks if name in report.checks)
 
 
 def _agreement(hashes: Sequence[tuple[int, str]]) -> Agreement:

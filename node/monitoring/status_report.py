@@ -175,6 +175,8 @@ class StatusReport(Struct, frozen=True):
     """Its writes have repeatedly taken 0.5 s or more within the last 30 s."""
     backup_lost_at_s: int | None = None
     """When a backup last vanished from its storage, by `clock_s`. 0: never; None: not known."""
+    public_certificate_share_left: float | None = None
+    """The share of the public certificate's life that is left."""
 
 
 class Counts(Struct, frozen=True):

@@ -203,16 +203,44 @@ def unseen(nodes: Iterable[NodeLine]) -> list[int]:
     return sorted(line.node for line in nodes if line.running and not line.reachable)
 
 
+def restart_advice(nodes: Sequence[NodeLine]) -> list[str]:
+    """Whether to restart the nodes that are running, but do not answer.
+
+    A restart closes a node's links, and a bad certificate cannot open them again.
+    """
+    silent = unseen(nodes)
+    refused = [each.node for each in nodes if each.node in silent and "certificate" in each.detail]
+    hanging = ranges(node for node in silent if node not in refused)
+    voting = sum(each.running and each.state != "cut off" and each.hsm != "away" for each in nodes)
+    advice = []
+    if refused:
+        advice.append(
+            f"do not restart node {ranges(refused)}, whose open links still work: repair or renew "
+            "the certificate"
+        )
+    if hanging and voting == len(nodes) // 2 + 1:
+        advice.append(
+            f"do not restart node {hanging} yet, because the vault would lose its majority: first "
+            "bring another node back"
+        )
+    elif hanging:
+        advice.append(
+            f"the other nodes still hear node {hanging}: if a node does not answer on its own "
+            "machine either, it hangs, so restart it, one node at a time"
+        )
+    return advice
+
+
 def _step_for_silent(nodes: Sequence[NodeLine]) -> str:
-    """A restart closes a node's links, and an expired certificate cannot open them again."""
-    repair = "repair the network or their certificates (docs/runbooks/NodeDown.md)"
-    if running := unseen(nodes):
-        step = f"do not restart node {ranges(running)}, which the other nodes hear: {repair}"
+    page = "(docs/runbooks/NodeDown.md)"
+    if advice := restart_advice(nodes):
+        step = f"{'; '.join(advice)} {page}"
         rest = sorted(line.node for line in nodes if not line.running)
         return f"{step}. Start node {ranges(rest)} if the process has ended" if rest else step
     return (
         "of the nodes that do not answer, start only those whose process has ended. For the others,"
-        f" {repair}. Restore a backup only if three are lost for good"
+        f" repair the network or their certificates {page}. Restore a backup only if three are lost"
+        " for good"
     )
 
 

@@ -65,6 +65,12 @@ def certificate_lines(
     return [line("node", own), *(line("authority", each) for each in authorities)]
 
 
+def share_left(certificate: x509.Certificate, now: dt.datetime) -> float:
+    """The share of the certificate's life that is left."""
+    end = certificate.not_valid_after_utc
+    return round((end - now) / max(end - certificate.not_valid_before_utc, dt.timedelta(0, 1)), 4)
+
+
 class Reporter:
     """Makes the status reports of one node."""
 
@@ -181,4 +187,5 @@ class Reporter:
             public_certificate_days_left=(
                 (public.chain[0].not_valid_after_utc - now).days if public else None
             ),
+            public_certificate_share_left=share_left(public.chain[0], now) if public else None,
         )

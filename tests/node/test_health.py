@@ -13,7 +13,7 @@ from prometheus_client import generate_latest
 
 from cluster.storage.disk_space import Space, SpaceLevel
 from node.monitoring.collectors import ScrapeCollector, health_metrics, host_metrics
-from node.monitoring.health import ELECTION_S, MAX_AGE_S, Health, HealthInputs, checks
+from node.monitoring.health import ELECTION_S, MAX_AGE_S, Health, HealthCheck, HealthInputs, checks
 from node.ops import OpsListener
 from tests.support import ROOT
 from tests.support.node.memory_vault import MemoryVault
@@ -42,6 +42,11 @@ def failing(inputs: HealthInputs) -> list[str]:
     return [check.name for check in checks(inputs) if not check.ok]
 
 
+def exports_usable(inputs: HealthInputs) -> bool:
+    metrics = {each.name: each for each in health_metrics(inputs, checks(inputs))}
+    return metrics["quorumvault_usable"].samples[0].value == 1
+
+
 async def test_a_healthy_node_passes_every_check(inputs):
     assert failing(inputs) == []
 
@@ -63,6 +68,35 @@ async def test_a_healthy_node_passes_every_check(inputs):
 async def test_each_check_fails_for_its_own_reason(inputs, changes, status, name):
     changed = replace(inputs, status=msgspec.structs.replace(inputs.status, **status), **changes)
     assert failing(changed) == [name]
+
+
+@pytest.mark.parametrize(
+    ("changes", "status", "is_usable"),
+    [
+        ({}, {}, True),
+        ({"drained": True}, {}, True),
+        ({}, {"room": SpaceLevel.SHORT}, True),
+        ({"stopping": True}, {}, False),
+        ({"hsm": False}, {}, False),
+        ({"client_checks": (HealthCheck("clock", ok=False, detail=""),)}, {}, False),
+        ({}, {"room": SpaceLevel.FULL}, False),
+        ({}, {"stepping": False}, False),
+        ({}, {"hash_agreement": False}, False),
+    ],
+)
+async def test_a_node_exports_whether_it_is_usable(inputs, changes, status, is_usable):
+    now = replace(inputs, status=msgspec.structs.replace(inputs.status, **status), **changes)
+    assert exports_usable(now) == is_usable
+
+
+async def test_a_node_that_is_cut_off_leaderless_or_joining_is_not_usable(inputs):
+    change, status = msgspec.structs.replace, inputs.status
+    for changed in (
+        change(status, peers=tuple(change(each, connected=False) for each in status.peers)),
+        change(status, groups=tuple(change(each, leader=0) for each in status.groups)),
+        change(status, groups=tuple(change(each, ledger_complete=False) for each in status.groups)),
+    ):
+        assert not exports_usable(replace(inputs, status=changed))
 
 
 async def test_a_shard_that_lags_or_has_no_leader_is_named(inputs):

@@ -480,10 +480,15 @@ def test_a_tenant_needs_keys_on_three_ready_nodes(keys, failing, unready, runboo
     assert named == (runbook == "TenantRefused")
 
 
-@pytest.mark.parametrize(("days", "runbooks"), [(7, []), (6, ["CertificateExpiresSoon"])])
-def test_a_public_certificate_is_an_alarm_only_in_its_last_week(days, runbooks):
-    told = f.five()
-    told[2] = f.changed(told[2], public_certificate_days_left=days)
+@pytest.mark.parametrize(
+    ("days", "share", "is_alarm"),
+    [(7, 0.1, False), (6, 0.1, True), (6, None, True), (6, 1.0, False), (1, 0.25, True)],
+)
+def test_a_public_certificate_is_an_alarm_only_in_its_last_week_and_quarter(days, share, is_alarm):
+    told, runbooks = f.five(), ["CertificateExpiresSoon"] * is_alarm
+    told[2] = f.changed(
+        told[2], public_certificate_days_left=days, public_certificate_share_left=share
+    )
     assert [alarm.runbook for alarm in judge(f.PLACES, told).alarms] == runbooks
 
 
@@ -661,14 +666,32 @@ def test_nodes_that_the_others_hear_are_running_but_not_healthy(nodes):
     found = judge(f.PLACES, hidden(f.five(), *nodes))
     assert (found.verdict, found.headline) == ("degraded", "degraded: 0 more nodes may fail")
     assert tuple(line.node for line in found.nodes if line.running and not line.ready) == nodes
-    assert found.next_step.startswith("do not restart node")
-    assert "do not restart" in " ".join(found.why)
+    assert "restart it, one node at a time" in found.next_step
 
 
-def test_a_lone_node_prevents_restarts_but_does_not_show_that_the_vault_works():
+@pytest.mark.parametrize(
+    ("silent", "reason", "down", "advice"),
+    [
+        ((1,), "no answer within 3 s", (), "it hangs, so restart it"),
+        ((1,), "no answer within 3 s", (5,), "it hangs, so restart it"),
+        ((1, 2, 3), "Connection reset by peer", (), "it hangs, so restart it"),
+        ((1,), "no answer within 3 s", (4, 5), "do not restart node 1 yet"),
+        ((1,), EXPIRED, (), "do not restart node 1, whose open links"),
+        ((1, 2, 3), EXPIRED, (), "do not restart node 1-3, whose open links"),
+    ],
+)
+def test_a_restart_is_forbidden_only_where_it_does_harm(silent, reason, down, advice):
+    dead(*down)(told := f.five())
+    found = judge(f.PLACES, hidden(told, *silent, reason=reason))
+    (text,) = (each for each in found.why if "restart" in each)
+    assert advice in text
+    assert not text.endswith("…")
+
+
+def test_a_lone_node_does_not_show_that_the_vault_works():
     found = judge(f.PLACES, hidden(f.five(), 1, 2, 3, 4))
     assert found.headline == "no-quorum: the vault is down, or cannot be reached from here"
-    assert found.next_step.startswith("do not restart node 1-4")
+    assert found.next_step.startswith("the other nodes still hear node 1-4")
 
 
 def test_one_node_cannot_vouch_for_dead_nodes_against_another():
@@ -692,7 +715,7 @@ def test_a_vault_of_running_nodes_can_be_down_and_is_not_told_to_start_them(chan
     told = hidden({node: change(each) for node, each in f.five().items()}, 1, 2, 3)
     found = judge(f.PLACES, told)
     assert found.headline == "no-quorum: the vault is down"
-    assert found.next_step.startswith("do not restart node 1-3")
+    assert found.next_step.startswith("the other nodes still hear node 1-3")
 
 
 def test_an_operator_who_reaches_no_node_is_not_told_to_start_running_ones():

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING
 
 from node.config import preflight, public_certificate, tls_files
 from node.config.files import ConfigError
-from node.monitoring.alarms import PAGE_DAYS
+from node.monitoring.alarms import is_renewal_late
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import Silent
+from node.status.reporter import share_left
 from quorumvault.admin import local_listener
 from quorumvault.admin.doctor import gather
 from quorumvault.admin.doctor.judge import fail, file, ok, too_long, warn
@@ -62,8 +63,9 @@ def certificate(config: NodeConfig, own: x509.Certificate, now: dt.datetime) -> 
         return [fail(check, str(error), step)]
     days = (public.chain[0].not_valid_after_utc - now).days
     found = f"for {', '.join(sorted(public.names))}; {days} days left"
+    is_late = is_renewal_late(days, share_left(public.chain[0], now))
     return [
         file(gather.file("clients.key_file", config.clients.key_file, secret=True), os.geteuid()),
-        warn(check, found, step) if days < PAGE_DAYS else ok(check, found),
+        warn(check, found, step) if is_late else ok(check, found),
         *too_long(f"{check} validity", "clients.cert_file", tls_files.validity(public.chain[0])),
     ]
