@@ -316,6 +316,7 @@ services:
       - --web.listen-address=0.0.0.0:9093
       - --web.external-url=http://127.0.0.1:${QUORUMVAULT_MONITORING_PORTS:-1}9093/
       - --cluster.listen-address=
+      - --enable-feature=receiver-name-in-metrics # for Watchdog
     volumes:
       - ./alertmanager:/etc/alertmanager:ro
       - ${QUORUMVAULT_ALERTING_FOLDER:-/dev/null}:/run/alerting:ro

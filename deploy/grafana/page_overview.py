@@ -167,6 +167,39 @@ def page() -> dict[str, Any]:
             ],
             [
                 Panel(
+                    "Tokens by tenant and result",
+                    "The result is accepted, or the check that failed. A stranger can cause token, alg, kid and signature.",
+                    (
+                        (
+                            rate("quorumvault_tenant_tokens_total", "tenant, result"),
+                            "{{tenant}}: {{result}}",
+                        ),
+                    ),
+                    unit="ops",
+                ),
+                Panel(
+                    "Recoveries by tenant",
+                    "Logins with the right password, and attempts for accounts that have no key.",
+                    (
+                        (rate("quorumvault_tenant_proofs_total", "tenant"), "{{tenant}}: logins"),
+                        (
+                            rate("quorumvault_tenant_not_registered_total", "tenant"),
+                            "{{tenant}}: no key",
+                        ),
+                    ),
+                    unit="ops",
+                ),
+                Panel(
+                    "Lost accounts by tenant, 15 minutes",
+                    "Accounts whose last guess was wrong. GuessesRunningOut pages at 12 more than four times the usual number.",
+                    (
+                        ("tenant:quorumvault_accounts_lost:increase15m", "{{tenant}}: lost"),
+                        ("tenant:quorumvault_accounts_lost:usual15m", "{{tenant}}: usual"),
+                    ),
+                ),
+            ],
+            [
+                Panel(
                     "Age of the newest backup",
                     "BackupOld opens a ticket above three hours. Decades mean that there is none.",
                     (("time() - quantile(0.5, quorumvault_backup_timestamp_seconds)", "age"),),

@@ -1,8 +1,11 @@
 # Alerts of the vault. `severity: page` needs action now, `ticket` can wait for working hours.
 # Each alert has a page in docs/runbooks/ and cases in tests/deploy/alert_cases.yml.
-# Nodes are scraped as the job "quorumvault" with the labels node and dc. The recording rules stand
-# first in the same group, so that alerts use values of the same moment. The links to runbooks need
-# Prometheus's option --web.user-assets (docs/reference/alerts.md).
+# Nodes are scraped as the job "quorumvault" with the labels node and dc. The optional target label
+# vault separates two vaults, so every aggregation keeps it. The links to runbooks need Prometheus's
+# option --web.user-assets (docs/reference/alerts.md).
+#
+# The recording rules stand first in their group, so that alerts use values of the same moment.
+# Prometheus evaluates groups side by side, so windows over 15 minutes stay out of the first one.
 #
 # A window remembers a fault after its repair, so `for` could run out when all is well again. Such
 # rules have the clause `unless (the last minute was well unless the fault was there before)`. Its
@@ -13,186 +16,74 @@ groups:
     rules:
       - record: quorumvault:nodes:count
         expr: |-
-          count(up{job="quorumvault"})
+          count by (vault) (up{job="quorumvault"})
       # A Prometheus with one target, such as a site's own, cannot judge the vault.
       - record: quorumvault:majority:count
         expr: |-
-          vector(3) and quorumvault:nodes:count > 1
+          3 * group by (vault) (quorumvault:nodes:count > 1)
       # A node that is cut off from its peers still answers Prometheus. It counts only if it reaches
       # a majority and has a valid certificate.
       - record: quorumvault:nodes_taking_part:count
         expr: |-
-          count(quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
+          count by (vault) (quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
             unless on (instance) quorumvault_check{check="certificate"} == 0)
-          or vector(0)
-      # The nodes that `cluster status` counts on (node/monitoring/judge.py).
+          or 0 * quorumvault:nodes:count or on () vector(0)
+      # The nodes that `cluster status` counts on (node/monitoring/usable.py). The long clause is for
+      # nodes before 0.9.0, which lack quorumvault_usable.
       - record: quorumvault:nodes_usable:count
         expr: |-
-          count(quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
-            unless on (instance) (
-              quorumvault_check{check=~"hsm|quorum|caught-up|state-hash|certificate|client-listener|clock|public-certificate|tenant-keys"} == 0
-              or quorumvault_disk_room{room="full"} == 1
-              or quorumvault_shards_joining > 0))
-          or vector(0)
+          count by (vault) (group by (vault, instance) (
+            quorumvault_usable == 1
+            or (
+              quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
+              unless on (instance) (
+                quorumvault_usable
+                or quorumvault_check{check=~"hsm|quorum|caught-up|state-hash|certificate|client-listener|clock|public-certificate|tenant-keys"} == 0
+                or quorumvault_disk_room{room="full"} == 1
+                or quorumvault_shards_joining > 0))))
+          or 0 * quorumvault:nodes:count or on () vector(0)
       # Nodes that do not answer Prometheus, although they have just served the probe. Several nodes
       # may have one dc. The window is longer than the `for` of MonitoringBlind, so that a slow probe
       # cannot keep all pages pending.
       - record: quorumvault:nodes_unseen:count
         expr: |-
-          sum(
-            count by (dc) (max by (dc, node) (
+          sum by (vault) (
+            count by (vault, dc) (max by (vault, dc, node) (
               quorumvault_probe_success == 1 and on (instance) changes(quorumvault_probe_timestamp_seconds[150s]) > 0))
-            - sum by (dc) (up{job="quorumvault"}) > 0)
-          or vector(0)
+            - sum by (vault, dc) (up{job="quorumvault"}) > 0)
+          or 0 * quorumvault:nodes:count or on () vector(0)
       # The links that are slow, or that are down although both of their nodes answer Prometheus.
       - record: link:quorumvault_link_faults:info
         expr: |-
           (
             label_replace(quorumvault_peer_connected == 0 or changes(quorumvault_peer_connected[10m]) > 6, "fault", "down", "", "")
-            and on (peer) label_replace(quorumvault_stepping, "peer", "$1", "node", "(.+)")
+            and on (vault, peer) label_replace(quorumvault_stepping, "peer", "$1", "node", "(.+)")
           )
           or label_replace(quorumvault_peer_rtt_seconds > 0.4, "fault", "slow", "", "")
       # If three links to or from one node have a fault, the cause is at that node.
       - record: node:quorumvault_link_faults:count
         expr: |-
-          count by (node, fault) (link:quorumvault_link_faults:info) > 2
-          or count by (node, fault) (label_replace(link:quorumvault_link_faults:info, "node", "$1", "peer", "(.+)")) > 2
+          count by (vault, node, fault) (link:quorumvault_link_faults:info) > 2
+          or count by (vault, node, fault) (label_replace(link:quorumvault_link_faults:info, "node", "$1", "peer", "(.+)")) > 2
       # One series for each such node, and one for each faulty link that no such node explains.
       - record: cause:quorumvault_link_faults:info
         expr: |-
           label_replace(
             node:quorumvault_link_faults:count
-              * on (node) group_left (dc, instance, job) topk by (node) (1, quorumvault_stepping),
+              * on (vault, node) group_left (dc, instance, job) topk by (vault, node) (1, quorumvault_stepping),
             "to", "most other nodes", "", "")
           or label_replace(
             link:quorumvault_link_faults:info
-            unless on (node, fault) node:quorumvault_link_faults:count
-            unless on (peer, fault) label_replace(node:quorumvault_link_faults:count, "peer", "$1", "node", "(.+)"),
+            unless on (vault, node, fault) node:quorumvault_link_faults:count
+            unless on (vault, peer, fault) label_replace(node:quorumvault_link_faults:count, "peer", "$1", "node", "(.+)"),
             "to", "node $1", "peer", "(.+)")
       - record: quorumvault:failures_tolerated:min
         expr: |-
           clamp_min(
             quorumvault:nodes_usable:count - floor(quorumvault:nodes:count / 2) - 1
-            < (max(quorumvault_share_givers) - max(quorumvault_share_threshold))
-            or max(quorumvault_share_givers) - max(quorumvault_share_threshold)
-            or vector(0), 0)
-      # The calls of users that pass each of two steps: their token is accepted, and their account has
-      # a key. The average call shows its token three times.
-      - record: step:quorumvault_calls_passed:increase5m
-        expr: |-
-          label_replace(
-            sum by (tenant) (increase(quorumvault_tenant_tokens_total{result="accepted",tenant!="quorumvault-probe"}[5m])) / 3,
-            "step", "token", "", "")
-          or label_replace(
-            sum by (tenant) (increase(quorumvault_tenant_guesses_total{charged="yes",tenant!="quorumvault-probe"}[5m])),
-            "step", "key", "", "")
-      - record: step:quorumvault_calls_passed:avg1h
-        expr: avg_over_time(step:quorumvault_calls_passed:increase5m[1h])
-      # How many should pass in five minutes: as many as in the last hour if that was too busy for a
-      # few phones, and else as many as found a key a week ago.
-      - record: step:quorumvault_calls_passed:expected5m
-        expr: |-
-          step:quorumvault_calls_passed:avg1h > 25
-          or step:quorumvault_calls_passed:avg1h{step="key"} offset 7d
-          or label_replace(step:quorumvault_calls_passed:avg1h{step="key"} offset 7d, "step", "token", "", "")
-      - record: tenant:quorumvault_tokens_accepted:sum
-        expr: sum by (tenant) (quorumvault_tenant_tokens_total{result="accepted"})
-      # A Prometheus without data has only the nodes' average since their start. It uses that from its
-      # 5th to its 15th minute, if most of that many calls fail. The added hour keeps a new process low.
-      - record: step:quorumvault_calls_passed:since_start5m
-        expr: |-
-          label_replace(
-            sum by (tenant) (
-              quorumvault_tenant_tokens_total{result="accepted",tenant!="quorumvault-probe"} offset 5m
-                / on (instance) group_left max by (instance) (time() - process_start_time_seconds{job="quorumvault"} offset 5m + 3600)) * 300 / 3
-              < sum by (tenant) (increase(quorumvault_tenant_tokens_total{result!="accepted"}[5m])) / 2,
-            "step", "token", "", "")
-          unless on (tenant) last_over_time(tenant:quorumvault_tokens_accepted:sum[1d] offset 15m)
-      # A short rush must not become usual, so this is at most twice the day's average.
-      - record: step:quorumvault_calls_passed:usual5m
-        expr: |-
-          step:quorumvault_calls_passed:expected5m < 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d])
-          or 2 * avg_over_time(step:quorumvault_calls_passed:increase5m[1d]) and step:quorumvault_calls_passed:expected5m
-          or step:quorumvault_calls_passed:since_start5m > 25 and step:quorumvault_calls_passed:avg1h == 0
-      - record: quorumvault:tokens_of_no_tenant:increase1m
-        expr: |-
-          60 * (sum(rate(quorumvault_requests_total{code="token"}[5m]))
-            - (sum(rate(quorumvault_tenant_tokens_total{result!="accepted"}[5m])) or vector(0)))
-      # Tokens of no known issuer could be those of any tenant, so each has them as the result "iss".
-      - record: result:quorumvault_tokens_refused:increase5m
-        expr: |-
-          sum by (tenant, result) (increase(quorumvault_tenant_tokens_total{result!="accepted"}[5m]))
-          or label_replace(group by (tenant) (quorumvault_tenant_keys), "result", "iss", "", "")
-            * on () group_left quorumvault:tokens_of_no_tenant:increase1m * 5
-      # The requests that fail at each step. Of the refused tokens, the most frequent result counts.
-      - record: step:quorumvault_requests_failed:increase5m
-        expr: |-
-          label_replace(topk by (tenant) (1, result:quorumvault_tokens_refused:increase5m), "step", "token", "", "")
-          or label_replace(sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m])), "step", "key", "", "")
-      # This is 1 while no call passes, or very few beside both the usual and the failing ones, and else 0.
-      - record: step:quorumvault_calls_missing:bool
-        expr: |-
-          step:quorumvault_calls_passed:increase5m <= bool max_over_time(step:quorumvault_calls_passed:usual5m[1h]) / 50
-            and step:quorumvault_calls_passed:increase5m <= sum without (result) (step:quorumvault_requests_failed:increase5m) / 100
-          or step:quorumvault_calls_passed:increase5m == bool 0
-      # The usual calls if enough requests fail to take their place, and else 0. The usual number fades
-      # in an hour of silence, so the failures are compared with that hour's highest.
-      - record: step:quorumvault_calls_replaced:usual5m
-        expr: |-
-          step:quorumvault_calls_passed:usual5m * on (tenant, step) group_right () (
-            step:quorumvault_requests_failed:increase5m
-              > bool on (tenant, step) group_left max_over_time(step:quorumvault_calls_passed:usual5m[1h]) / 4)
-      # Adds those up until calls pass again, so an outage pages all night, and after a gap in the data.
-      - record: step:quorumvault_calls_replaced:sum
-        expr: |-
-          (
-            (step:quorumvault_calls_replaced:sum > 0)
-              + step:quorumvault_calls_replaced:usual5m * (time() - timestamp(step:quorumvault_calls_replaced:sum)) / 300
-            or last_over_time(step:quorumvault_calls_replaced:sum[1h]) > 0
-            or step:quorumvault_calls_replaced:usual5m
-          )
-          * on (tenant, step) group_left step:quorumvault_calls_missing:bool
-          and on (tenant) quorumvault_tenant_keys
-      # Accounts whose last guess was wrong. Every node counts all of them, and the median leaves out
-      # a node that is catching up.
-      - record: quorumvault:accounts_lost:increase15m
-        expr: |-
-          clamp_min(quantile(0.5, sum by (instance) (
-            increase(quorumvault_lockouts_total[15m]) or delta(quorumvault_records{state="exhausted"}[15m]))), 0)
-      # A tenant's counter includes last guesses that were right, which are frequent after a restore.
-      - record: tenant:quorumvault_accounts_lost:increase15m
-        expr: |-
-          sum by (tenant) (increase(quorumvault_tenant_last_guesses_total[15m])) * scalar(
-            quorumvault:accounts_lost:increase15m / sum(increase(quorumvault_tenant_last_guesses_total[15m])) < 1
-            or vector(1))
-      - record: tenant:quorumvault_logins:increase15m
-        expr: sum by (tenant) (increase(quorumvault_tenant_proofs_total{tenant!="quorumvault-probe"}[15m]))
-      # Losses for each login. The constants pull the ratio of a tenant with few logins towards 2 %.
-      - record: tenant:quorumvault_accounts_lost:ratio1d
-        expr: |-
-          (sum_over_time(tenant:quorumvault_accounts_lost:increase15m[1d:15m]) + 4)
-          / (sum_over_time((tenant:quorumvault_logins:increase15m and tenant:quorumvault_accounts_lost:increase15m)[1d:15m]) + 200)
-      # The losses that forgetful users explain. The lower of an old and a recent ratio counts, up to
-      # 3 %, so that a slow or repeated attack does not become usual.
-      - record: tenant:quorumvault_accounts_lost:expected15m
-        expr: |-
-          tenant:quorumvault_logins:increase15m * clamp_max(
-            (tenant:quorumvault_accounts_lost:ratio1d offset 12d or tenant:quorumvault_accounts_lost:ratio1d offset 7d)
-              < tenant:quorumvault_accounts_lost:ratio1d offset 15m
-            or tenant:quorumvault_accounts_lost:ratio1d offset 15m, 0.03)
-          or tenant:quorumvault_logins:increase15m * 0.02
-      # An attacker can add logins, so they explain at most 2 % of ten times the logins of the week's
-      # busy hours. That leaves room for a password reminder, and the 30 for a tenant's launch.
-      - record: tenant:quorumvault_accounts_lost:usual15m
-        expr: |-
-          clamp_min(0.02 * 10 * quantile_over_time(0.75, tenant:quorumvault_logins:increase15m[7d:1h]), 30)
-            < tenant:quorumvault_accounts_lost:expected15m
-          or tenant:quorumvault_accounts_lost:expected15m
-      - record: quorumvault:accounts_lost:usual15m
-        expr: sum(tenant:quorumvault_accounts_lost:usual15m) or vector(0)
-      # The usual losses that really happened. Only they become locks.
-      - record: quorumvault:accounts_lost:explained15m
-        expr: quorumvault:accounts_lost:increase15m < quorumvault:accounts_lost:usual15m or quorumvault:accounts_lost:usual15m
+            < (max by (vault) (quorumvault_share_givers) - max by (vault) (quorumvault_share_threshold))
+            or max by (vault) (quorumvault_share_givers) - max by (vault) (quorumvault_share_threshold)
+            or 0 * quorumvault:nodes:count or on () vector(0), 0)
       - record: instance:quorumvault_disk_commit_seconds:p99_rate5m
         expr: histogram_quantile(0.99, rate(quorumvault_disk_commit_seconds_bucket[5m]))
       - record: instance:quorumvault_loop_late_seconds:p99_rate5m
@@ -206,16 +97,22 @@ groups:
             or 0 * sum without (code, route) (rate(quorumvault_requests_total[5m]))
           )
           / sum without (code, route) (rate(quorumvault_requests_total[5m]))
+      # A receiver that fails cannot carry its own alert, so this stops while pages are not delivered.
       - alert: Watchdog
         expr: |-
-          vector(1) unless on () absent_over_time(up{job="quorumvault"}[2m])
+          vector(1)
+          unless on () absent_over_time(up{job="quorumvault"}[2m])
+          unless on () ALERTS{alertname="NotificationsFailing",alertstate="firing",receiver_name="page"}
         labels:
           severity: ticket
         annotations:
           summary: "Alerting works"
           description: >-
             This alert fires as long as Prometheus stores new samples. If it stops arriving,
-            Prometheus, Alertmanager or the connection between them is broken.
+            Prometheus, Alertmanager or the receiver of pages is broken.
+          condition: >-
+            Prometheus has stored a sample of a node in the last two minutes, and
+            NotificationsFailing does not fire for the receiver `page`.
           runbook_url: "{{ $externalURL }}/user/runbooks/Watchdog.md"
       - alert: MonitoringBlind
         expr: |-
@@ -230,7 +127,40 @@ groups:
             Prometheus cannot tell whether the vault works, so other alerts may be missing or false.
             Check its disk, its configuration and its network. Until then, use `quorumvault cluster
             status`.
+          condition: >-
+            Prometheus has stored no sample of a node for two minutes, or it cannot reach two or
+            more nodes that serve the probe.
           runbook_url: "{{ $externalURL }}/user/runbooks/MonitoringBlind.md"
+      # Alertmanager adds receiver_name only with --enable-feature=receiver-name-in-metrics.
+      - alert: NotificationsFailing
+        expr: |-
+          sum by (integration, receiver_name) (increase(alertmanager_notifications_failed_total[5m])) > 0
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Alertmanager cannot notify through {{ $labels.integration }}"
+          description: >-
+            For ten minutes, Alertmanager has kept failing to deliver notifications. Its log has the
+            receiver's answer.
+          condition: >-
+            Alertmanager has failed to deliver a notification in the last five minutes.
+          runbook_url: "{{ $externalURL }}/user/runbooks/NotificationsFailing.md"
+      - alert: RulesFailing
+        expr: |-
+          label_replace(increase(prometheus_rule_evaluation_failures_total{rule_group=~".*;quorumvault.*"}[5m]) > 0, "finding", "fails", "", "")
+          or label_replace(increase(prometheus_rule_group_iterations_missed_total{rule_group=~".*;quorumvault.*"}[5m]) > 0, "finding", "is too slow", "", "")
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The evaluation of alert rules {{ $labels.finding }}"
+          description: >-
+            For ten minutes, Prometheus has kept failing or skipping evaluations of {{
+            $labels.rule_group }}. Those alerts may be late or missing.
+          condition: >-
+            Prometheus has failed or skipped an evaluation of these rules in the last five minutes.
+          runbook_url: "{{ $externalURL }}/user/runbooks/RulesFailing.md"
       # With service discovery, a node whose pod is gone is no target any more.
       - alert: NodeDown
         expr: |-
@@ -244,6 +174,8 @@ groups:
           description: >-
             Prometheus cannot reach the node in {{ $labels.dc }}. The vault works
             while three of five nodes are up; see QuorumAtRisk.
+          condition: >-
+            A node does not answer Prometheus, or fewer than five nodes are among the targets.
           runbook_url: "{{ $externalURL }}/user/runbooks/NodeDown.md"
       - alert: NodeNotReady
         expr: |-
@@ -257,15 +189,18 @@ groups:
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) runs, but a check of /readyz has failed for
             five minutes, or keeps failing. `quorumvault-local ready` names it.
+          condition: >-
+            A node that is not drained is not ready, or its readiness has changed three times in
+            four minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/NodeNotReady.md"
       # An overloaded vault turns the probe away too, which Overloaded reports.
       - alert: ClientsRefused
         expr: |-
-          sum(quorumvault_ready) + quorumvault:nodes_unseen:count < max(quorumvault_share_threshold)
+          sum by (vault) (quorumvault_ready) + quorumvault:nodes_unseen:count < max by (vault) (quorumvault_share_threshold)
             unless quorumvault:nodes:count == 1
           or (
-            sum(max by (node) (quorumvault_probe_success)) < max(quorumvault_share_threshold)
-            unless on () max_over_time(quorumvault_overloaded[1m]) == 1
+            sum by (vault) (max by (vault, node) (quorumvault_probe_success)) < max by (vault) (quorumvault_share_threshold)
+            unless on (vault) max_over_time(quorumvault_overloaded[1m]) == 1
           )
         for: 1m
         labels:
@@ -275,15 +210,18 @@ groups:
           description: >-
             Fewer than three nodes are ready, or the probe succeeds at fewer than three. Clients
             cannot register, and may be unable to recover their keys.
+          condition: >-
+            Fewer than three nodes are ready, or the probe succeeds at fewer than three while the
+            vault is not overloaded.
           runbook_url: "{{ $externalURL }}/user/runbooks/ClientsRefused.md"
       # A node is ready while it serves any tenant, even if that is only the probe. If too few nodes
       # are ready, ClientsRefused pages instead.
       - alert: TenantRefused
         expr: |-
-          scalar(sum(quorumvault_ready))
-            - count by (tenant) (quorumvault_tenant_keys == 0 and on (instance) quorumvault_ready == 1)
-          < scalar(max(quorumvault_share_threshold))
-          and on () sum(quorumvault_ready) >= max(quorumvault_share_threshold)
+          sum by (vault) (quorumvault_ready)
+            - on (vault) group_right count by (vault, tenant) (quorumvault_tenant_keys == 0 and on (instance) quorumvault_ready == 1)
+          < on (vault) group_left max by (vault) (quorumvault_share_threshold)
+          and on (vault) sum by (vault) (quorumvault_ready) >= max by (vault) (quorumvault_share_threshold)
         for: 1m
         labels:
           severity: page
@@ -292,67 +230,18 @@ groups:
           description: >-
             Fewer than three ready nodes have a key that verifies the tokens of {{ $labels.tenant }}.
             Its users cannot register, and may be unable to recover their keys.
+          condition: >-
+            Three or more nodes are ready, but fewer than three of them have a key of the tenant.
           runbook_url: "{{ $externalURL }}/user/runbooks/TenantRefused.md"
-      # The probe has its own tenant, so it cannot see this. Anybody can send bad tokens, so they count
-      # only in the place of usual calls.
-      - alert: TokensRefused
-        expr: sum by (tenant, result) (step:quorumvault_calls_replaced:sum{step="token"}) > 40
-        for: 30s
-        labels:
-          severity: page
-        annotations:
-          summary: "All tokens of the tenant {{ $labels.tenant }} are refused (failed check: {{ $labels.result }})"
-          description: >-
-            The usual calls of {{ $labels.tenant }} are missing, and refused tokens arrive in their
-            place. The tenant's issuer or its settings have probably changed.
-          runbook_url: "{{ $externalURL }}/user/runbooks/TokensRefused.md"
-      # The probe cannot see this either.
-      - alert: AccountsNotFound
-        expr: sum by (tenant) (step:quorumvault_calls_replaced:sum{step="key"}) > 40
-        for: 30s
-        labels:
-          severity: page
-        annotations:
-          summary: "No recovery of the tenant {{ $labels.tenant }} finds a key"
-          description: >-
-            The usual recoveries of {{ $labels.tenant }} are missing, and its valid tokens name only
-            accounts without a key. The tenant's issuer has probably changed its user ids (sub).
-          runbook_url: "{{ $externalURL }}/user/runbooks/AccountsNotFound.md"
-      # The signs of the two alerts above and of GuessesRunningOut, if one phone or chance may explain them.
-      - alert: UsersFailing
-        expr: |-
-          label_replace(
-            sum by (tenant) (result:quorumvault_tokens_refused:increase5m{result!="iss"})
-              > on (tenant) 15 + 100 * step:quorumvault_calls_passed:increase5m{step="token"},
-            "finding", "only refused tokens", "", "")
-          or label_replace(
-            sum by (tenant) (increase(quorumvault_tenant_not_registered_total[5m]))
-              > on (tenant) 15 + 100 * step:quorumvault_calls_passed:increase5m{step="key"},
-            "finding", "only accounts without a key", "", "")
-          or label_replace(
-            tenant:quorumvault_accounts_lost:increase15m
-              > 4.5 + 4 * avg_over_time(tenant:quorumvault_accounts_lost:increase15m[1d] offset 15m)
-            or on () label_replace(
-              quorumvault:accounts_lost:increase15m > 20 + 4 * avg_over_time(quorumvault:accounts_lost:increase15m[1d] offset 15m),
-              "tenant", "unknown", "", ""),
-            "finding", "more lost accounts than usual", "", "")
-        labels:
-          severity: ticket
-        annotations:
-          summary: "The tenant {{ $labels.tenant }} has {{ $labels.finding }}"
-          description: >-
-            Users of {{ $labels.tenant }} may be failing. There are too few calls to tell that from
-            one broken phone, or from chance.
-          runbook_url: "{{ $externalURL }}/user/runbooks/UsersFailing.md"
       # The vault as a whole decides when this fires, because the short resource may keep changing.
       # Repeated bursts count too, because each of them silences ErrorsHigh for five minutes.
       - alert: Overloaded
         expr: |-
-          count by (resource) (max_over_time(quorumvault_overloaded[1m]) == 1)
-          and on () max_over_time(quorumvault_overloaded[1m] offset 1m) == 1
-          and on () max_over_time(quorumvault_overloaded[1m] offset 2m) == 1
-          or count by (resource) (max_over_time(quorumvault_overloaded[5m]) == 1)
-          and on () changes(max(quorumvault_overloaded)[15m:10s]) > 4
+          count by (vault, resource) (max_over_time(quorumvault_overloaded[1m]) == 1)
+          and on (vault) max_over_time(quorumvault_overloaded[1m] offset 1m) == 1
+          and on (vault) max_over_time(quorumvault_overloaded[1m] offset 2m) == 1
+          or count by (vault, resource) (max_over_time(quorumvault_overloaded[5m]) == 1)
+          and on (vault) changes(max by (vault) (quorumvault_overloaded)[15m:10s]) > 4
         labels:
           severity: page
         annotations:
@@ -360,6 +249,9 @@ groups:
           description: >-
             More calls arrive than the vault can serve, and {{ $value }} of its nodes turn some
             away. Those calls cost no guess. The resources are hsm, cpu, and log (disks and links).
+          condition: >-
+            The vault has turned calls away in each of the last three minutes, or in three bursts
+            within 15 minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/Overloaded.md"
       - alert: ProbeFailing
         expr: |-
@@ -368,7 +260,7 @@ groups:
             min_over_time(quorumvault_probe_success[1m]) == 1
             unless avg_over_time(quorumvault_probe_success[2m] offset 5m) < 0.8
           )
-          unless on (dc, node) quorumvault_draining == 1
+          unless on (vault, dc, node) quorumvault_draining == 1
         for: 3m
         labels:
           severity: ticket
@@ -377,6 +269,9 @@ groups:
           description: >-
             More than one in five recoveries through node {{ $labels.node }} ({{ $labels.dc }})
             fail. The log of the probe has the reason.
+          condition: >-
+            Over a fifth of the probe's recoveries in two minutes have failed at a node that is not
+            drained.
           runbook_url: "{{ $externalURL }}/user/runbooks/ProbeFailing.md"
       - alert: ProbeAddressFailing
         expr: |-
@@ -390,10 +285,12 @@ groups:
           description: >-
             The node answers at another address of its name, but a phone may be able to use only
             this one. The log of the probe has the reason.
+          condition: >-
+            A node answers the probe at one address of its name, but not at another.
           runbook_url: "{{ $externalURL }}/user/runbooks/ProbeAddressFailing.md"
       - alert: ProbeKeyGone
         expr: |-
-          max(quorumvault_probe_key_gone) == 1
+          max by (vault) (quorumvault_probe_key_gone) == 1
         labels:
           severity: page
         annotations:
@@ -401,6 +298,9 @@ groups:
           description: >-
             The probe's key has disappeared, although the vault was not restored. The keys of users
             may be hidden or lost too.
+          condition: >-
+            The probe's key has disappeared since the probe started, although the vault was not
+            restored.
           runbook_url: "{{ $externalURL }}/user/runbooks/ProbeKeyGone.md"
       - alert: ProbeDown
         expr: |-
@@ -413,6 +313,8 @@ groups:
           summary: "The probe does not report"
           description: >-
             Prometheus cannot reach the probe, or the probe has finished no round for ten minutes.
+          condition: >-
+            The probe does not answer Prometheus, or has finished no round for ten minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/ProbeDown.md"
       # A node cannot measure its offset if its clock is so far off that TLS fails.
       - alert: ClockSkew
@@ -420,8 +322,8 @@ groups:
           abs(quorumvault_clock_offset_seconds) > 10
           or abs(
             quorumvault_clock_seconds - timestamp(quorumvault_clock_seconds)
-            - scalar(quantile(0.5, quorumvault_clock_seconds - timestamp(quorumvault_clock_seconds)))
-          ) > 600 and on () count(quorumvault_clock_seconds) >= 3
+            - on (vault) group_left quantile by (vault) (0.5, quorumvault_clock_seconds - timestamp(quorumvault_clock_seconds))
+          ) > 600 and on (vault) count by (vault) (quorumvault_clock_seconds) >= 3
         for: 2m
         labels:
           severity: ticket
@@ -430,16 +332,18 @@ groups:
           description: >-
             The clock of node {{ $labels.node }} ({{ $labels.dc }}) differs from most others by over
             10 s. Above 30 s the node is not ready.
+          condition: >-
+            A node's clock differs from most others by over 10 seconds.
           runbook_url: "{{ $externalURL }}/user/runbooks/ClockSkew.md"
       # The probe's clock is known even if TLS or the storage refuses the backup service. The times
       # of the scrapes cancel out, so the clock of Prometheus does not matter.
       - alert: ServicesClockSkew
         expr: |-
-          max(abs(
+          max by (vault) (abs(
             quorumvault_probe_clock_seconds - timestamp(quorumvault_probe_clock_seconds)
-            - scalar(quantile(0.5, quorumvault_clock_seconds - timestamp(quorumvault_clock_seconds)))
-          )) > 60 and count(quorumvault_clock_seconds) >= 3
-          or abs(quantile(0.5, quorumvault_backup_clock_offset_seconds)) > 60
+            - on (vault) group_left quantile by (vault) (0.5, quorumvault_clock_seconds - timestamp(quorumvault_clock_seconds))
+          )) > 60 and count by (vault) (quorumvault_clock_seconds) >= 3
+          or abs(quantile by (vault) (0.5, quorumvault_backup_clock_offset_seconds)) > 60
         for: 2m
         labels:
           severity: ticket
@@ -448,13 +352,16 @@ groups:
           description: >-
             The clock of the backup service or the probe differs from the nodes' by
             {{ $value | humanizeDuration }}. Backups stop if TLS or the storage refuses it.
+          condition: >-
+            The clock of the probe or of the backup service differs from the nodes' by over a
+            minute.
           runbook_url: "{{ $externalURL }}/user/runbooks/ServicesClockSkew.md"
       # The second case is the status's "0 more nodes may fail", unless ShareGiversShort says why.
       - alert: QuorumAtRisk
         expr: |-
           quorumvault:nodes_taking_part:count + quorumvault:nodes_unseen:count <= quorumvault:majority:count
           or quorumvault:nodes_usable:count + quorumvault:nodes_unseen:count <= quorumvault:majority:count
-            unless max(quorumvault_share_givers) <= max(quorumvault_share_threshold)
+            unless max by (vault) (quorumvault_share_givers) <= max by (vault) (quorumvault_share_threshold)
         for: 1m
         labels:
           severity: page
@@ -463,13 +370,15 @@ groups:
           description: >-
             Only {{ $value }} nodes reach a majority and can serve clients. With three of five, one
             more loss stops the vault; with fewer, calls fail.
+          condition: >-
+            At most three nodes reach a majority and can serve clients.
           runbook_url: "{{ $externalURL }}/user/runbooks/QuorumAtRisk.md"
       - alert: NoLeader
         expr: |-
-          label_replace(count(max by (shard) (quorumvault_raft_leader_known) == 0), "finding", "shards are not served", "", "")
+          label_replace(count by (vault) (max by (vault, shard) (quorumvault_raft_leader_known) == 0), "finding", "shards are not served", "", "")
           or label_replace(
-            label_replace(count(up{job="quorumvault"}), "shard", "all", "", "")
-              unless on () (quorumvault_raft_leader_known or quorumvault:nodes_unseen:count > 0),
+            label_replace(count by (vault) (up{job="quorumvault"}), "shard", "all", "", "")
+              unless on (vault) (quorumvault_raft_leader_known or quorumvault:nodes_unseen:count > 0),
             "finding", "nodes do not answer Prometheus", "", "")
         for: 30s
         labels:
@@ -479,10 +388,12 @@ groups:
           description: >-
             A shard without a leader cannot serve its accounts. `quorumvault cluster status` names
             the shards, and the nodes that have failed.
+          condition: >-
+            No node knows a leader of some shard, or no node answers Prometheus or the probe.
           runbook_url: "{{ $externalURL }}/user/runbooks/NoLeader.md"
       - alert: LeaderFlapping
         expr: |-
-          count(max by (shard) (increase(quorumvault_raft_leader_changes_total[15m])) > 5)
+          count by (vault) (max by (vault, shard) (increase(quorumvault_raft_leader_changes_total[15m])) > 5)
         for: 1m
         labels:
           severity: ticket
@@ -491,6 +402,8 @@ groups:
           description: >-
             Each of these shards changed its leader more than five times within 15 minutes. A
             restart explains one change.
+          condition: >-
+            A shard has changed its leader more than five times in 15 minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/LeaderFlapping.md"
       - alert: HSMDown
         expr: quorumvault_hsm_up == 0
@@ -502,6 +415,8 @@ groups:
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) cannot use its HSM. It gives no shares, and
             neither votes nor leads once it must write a stamp.
+          condition: >-
+            A node cannot use its HSM.
           runbook_url: "{{ $externalURL }}/user/runbooks/HSMDown.md"
       - alert: HSMErrors
         expr: |-
@@ -519,9 +434,12 @@ groups:
           description: >-
             More than three HSM requests a minute have failed on node {{ $labels.node }} ({{
             $labels.dc }}) for five minutes, or the node keeps losing its session.
+          condition: >-
+            Over three HSM requests a minute fail at a node, or it has lost its HSM session three
+            times in four minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/HSMErrors.md"
       - alert: ShareGiversShort
-        expr: max(quorumvault_share_givers) <= max(quorumvault_share_threshold)
+        expr: max by (vault) (quorumvault_share_givers) <= max by (vault) (quorumvault_share_threshold)
         for: 1m
         labels:
           severity: page
@@ -529,6 +447,8 @@ groups:
           summary: "One more HSM lost stops the vault"
           description: >-
             No node sees more share servers than the three that an evaluation needs.
+          condition: >-
+            No node sees more than three seats that can give shares.
           runbook_url: "{{ $externalURL }}/user/runbooks/ShareGiversShort.md"
       - alert: FilesGone
         expr: max without (check) (quorumvault_check{check="files"}) == 0
@@ -539,6 +459,8 @@ groups:
           description: >-
             Files that node {{ $labels.node }} ({{ $labels.dc }}) keeps open were deleted, moved or
             replaced. Do not restart it: the process may have the only copy of their data.
+          condition: >-
+            Files that a node keeps open were deleted, moved or replaced.
           runbook_url: "{{ $externalURL }}/user/runbooks/FilesGone.md"
       - alert: DiskFull
         expr: |-
@@ -552,25 +474,12 @@ groups:
             Node {{ $labels.node }} ({{ $labels.dc }}) has too little free space on its disk or in
             its store. It leads nothing, and soon accepts no log entries. The other nodes may be
             nearly full too.
+          condition: >-
+            A node's disk or store is full or nearly full.
           runbook_url: "{{ $externalURL }}/user/runbooks/DiskFull.md"
-      # The trend still falls after a large file was removed, so the net loss must fill the disk too.
-      - alert: DiskFillsSoon
-        expr: |-
-          predict_linear(quorumvault_disk_free_bytes[6h], 4 * 86400) < 0
-          unless quorumvault_disk_free_bytes + 16 * (quorumvault_disk_free_bytes - quorumvault_disk_free_bytes offset 6h) > 0
-          or predict_linear(quorumvault_store_used_bytes[6h], 4 * 86400) > quorumvault_store_size_bytes
-        for: 1h
-        labels:
-          severity: ticket
-        annotations:
-          summary: "The disk of node {{ $labels.node }} ({{ $labels.dc }}) is full within four days"
-          description: >-
-            At the rate of the last six hours, the disk or the store of node {{ $labels.node }} ({{
-            $labels.dc }}) is full within four days.
-          runbook_url: "{{ $externalURL }}/user/runbooks/DiskFillsSoon.md"
       - alert: CapacityLimit
         expr: |-
-          max by (limit) (quorumvault_capacity_used_ratio) >= 0.7
+          max by (vault, limit) (quorumvault_capacity_used_ratio) >= 0.7
         for: 15m
         labels:
           severity: ticket
@@ -578,6 +487,8 @@ groups:
           summary: "The vault is near its limit {{ $labels.limit }}"
           description: >-
             A node uses {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}.
+          condition: >-
+            A node uses 70 % or more of a fixed limit.
           runbook_url: "{{ $externalURL }}/user/runbooks/CapacityLimit.md"
       - alert: DiskSlow
         expr: |-
@@ -595,6 +506,9 @@ groups:
           description: >-
             One in a hundred writes of node {{ $labels.node }} ({{ $labels.dc }}) takes over half a
             second, or one took over two seconds.
+          condition: >-
+            One in a hundred writes of a node takes over half a second, or a write has just taken
+            over two seconds.
           runbook_url: "{{ $externalURL }}/user/runbooks/DiskSlow.md"
       - alert: StateHashMismatch
         expr: quorumvault_state_hash_agreement == 0
@@ -606,17 +520,9 @@ groups:
           description: >-
             At the same log index, the state hash of node {{ $labels.node }} ({{ $labels.dc }})
             differs from its peers'. Its disk, memory or software is faulty, or it is compromised.
+          condition: >-
+            A node's state hash differs from its peers' at the same log index.
           runbook_url: "{{ $externalURL }}/user/runbooks/StateHashMismatch.md"
-      - alert: BudgetViolation
-        expr: increase(quorumvault_budget_violations_total[1h]) > 0
-        labels:
-          severity: page
-        annotations:
-          summary: "The log broke a rule on node {{ $labels.node }} ({{ $labels.dc }})"
-          description: >-
-            The ledger of node {{ $labels.node }} ({{ $labels.dc }}) refused something that the
-            replicated log allowed, such as a guess beyond the limit. No honest leader writes that.
-          runbook_url: "{{ $externalURL }}/user/runbooks/BudgetViolation.md"
       - alert: PeerLinkDown
         expr: |-
           max without (fault) (cause:quorumvault_link_faults:info{fault="down"})
@@ -628,6 +534,9 @@ groups:
           description: >-
             The network between node {{ $labels.node }} ({{ $labels.dc }}) and {{ $labels.to }} is
             broken or keeps failing, or one side refuses the other. Both sides answer Prometheus.
+          condition: >-
+            A link between two nodes that answer Prometheus is down, or has changed its state over
+            six times in ten minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/PeerLinkDown.md"
       - alert: PeerSlow
         expr: |-
@@ -640,10 +549,12 @@ groups:
           description: >-
             The round trip between node {{ $labels.node }} ({{ $labels.dc }}) and {{ $labels.to }}
             takes over 0.4 s. The vault's timeouts are made for less.
+          condition: >-
+            The round trip between two nodes takes over 0.4 seconds.
           runbook_url: "{{ $externalURL }}/user/runbooks/PeerSlow.md"
       - alert: ReplicaLags
         expr: |-
-          max by (peer) (quorumvault_raft_lag_entries) > 5000
+          max by (vault, peer) (quorumvault_raft_lag_entries) > 5000
         for: 5m
         labels:
           severity: ticket
@@ -652,69 +563,13 @@ groups:
           description: >-
             Node {{ $labels.peer }} has been over 5,000 entries behind the leader of a shard for
             five minutes.
+          condition: >-
+            A node is over 5,000 log entries behind the leader of a shard.
           runbook_url: "{{ $externalURL }}/user/runbooks/ReplicaLags.md"
-      # The second clause finds a caller that hangs up before the node has learnt the outcome of its guess.
-      - alert: GuessesRunningOut
-        expr: |-
-          tenant:quorumvault_accounts_lost:increase15m > 12 + 4 * tenant:quorumvault_accounts_lost:usual15m
-          or on () label_replace(
-            quorumvault:accounts_lost:increase15m > 20 + 4 * quorumvault:accounts_lost:usual15m,
-            "tenant", "unknown", "", "")
-        labels:
-          severity: page
-        annotations:
-          summary: "Accounts of the tenant {{ $labels.tenant }} are running out of guesses"
-          description: >-
-            Far more accounts than usual have used all guesses within 15 minutes. Their keys are
-            destroyed when the grace period ends. `quorumvault cluster guesses` shows the caller.
-          runbook_url: "{{ $externalURL }}/user/runbooks/GuessesRunningOut.md"
-      # A lock comes one grace period after the last guess, and that may be a day.
-      - alert: LockoutSpike
-        expr: |-
-          quantile(0.5, increase(quorumvault_lockouts_total[15m])) > 20 + 4 * max_over_time(quorumvault:accounts_lost:explained15m[1d])
-        labels:
-          severity: page
-        annotations:
-          summary: "Many accounts lost their keys"
-          description: >-
-            Far more accounts than usual ran out of guesses and were locked within 15 minutes. Either
-            an attacker guesses passwords, or an app sends wrong ones.
-          runbook_url: "{{ $externalURL }}/user/runbooks/LockoutSpike.md"
-      - alert: WrongShares
-        expr: |-
-          sum by (seat) (increase(quorumvault_wrong_shares_total[1h])) > 0
-        labels:
-          severity: page
-        annotations:
-          summary: "Seat {{ $labels.seat }} gave a wrong share"
-          description: >-
-            A node found a wrong share of seat {{ $labels.seat }}. That seat has wrong keys, or it
-            is compromised.
-          runbook_url: "{{ $externalURL }}/user/runbooks/WrongShares.md"
-      - alert: BrokenSeals
-        expr: increase(quorumvault_broken_seals_total[1h]) > 0
-        labels:
-          severity: page
-        annotations:
-          summary: "Node {{ $labels.node }} ({{ $labels.dc }}) cannot decrypt a registration"
-          description: >-
-            A sealed registration could not be decrypted on node {{ $labels.node }} ({{ $labels.dc
-            }}). Its HSM has another seal key, or the record was altered.
-          runbook_url: "{{ $externalURL }}/user/runbooks/BrokenSeals.md"
-      - alert: ShareDisagreement
-        expr: increase(quorumvault_share_disagreements_total[1h]) > 0
-        labels:
-          severity: page
-        annotations:
-          summary: "Shares disagree on node {{ $labels.node }} ({{ $labels.dc }})"
-          description: >-
-            Node {{ $labels.node }} ({{ $labels.dc }}) refused an evaluation because its shares
-            disagree. Too few seats answered to say which one is wrong.
-          runbook_url: "{{ $externalURL }}/user/runbooks/ShareDisagreement.md"
       - alert: AuthorityExpires
         expr: |-
-          min(quorumvault_tls_not_after_timestamp_seconds{certificate="authority"}) - time() < 730 * 86400
-          and min(quorumvault_tls_not_after_timestamp_seconds{certificate="authority"}) - time() >= 30 * 86400
+          min by (vault) (quorumvault_tls_not_after_timestamp_seconds{certificate="authority"}) - time() < 730 * 86400
+          and min by (vault) (quorumvault_tls_not_after_timestamp_seconds{certificate="authority"}) - time() >= 30 * 86400
         labels:
           severity: ticket
         annotations:
@@ -722,6 +577,8 @@ groups:
           description: >-
             A CA that the nodes trust expires within two years. Every installed app needs the next
             CA before that day.
+          condition: >-
+            A CA that the nodes trust expires in 30 days to two years.
           runbook_url: "{{ $externalURL }}/user/runbooks/AuthorityExpires.md"
       - alert: CertificateExpires
         expr: |-
@@ -734,9 +591,15 @@ groups:
           description: >-
             The {{ $labels.certificate }} certificate that node {{ $labels.node }} ({{ $labels.dc
             }}) uses expires within 30 days. Then its holder is refused.
+          condition: >-
+            A certificate of a node, the CA or the backup service expires in 7 to 30 days.
           runbook_url: "{{ $externalURL }}/user/runbooks/CertificateExpires.md"
+      # A public certificate may last only days. ACME clients renew before the last quarter of its life.
       - alert: CertificateExpiresSoon
-        expr: quorumvault_tls_not_after_timestamp_seconds - time() < 7 * 86400
+        expr: |-
+          quorumvault_tls_not_after_timestamp_seconds - time() < 7 * 86400
+          unless quorumvault_tls_not_after_timestamp_seconds - time()
+            > (quorumvault_tls_not_after_timestamp_seconds - quorumvault_tls_not_before_timestamp_seconds{certificate="public"}) / 4
         labels:
           severity: page
         annotations:
@@ -744,6 +607,9 @@ groups:
           description: >-
             The {{ $labels.certificate }} certificate that node {{ $labels.node }} ({{ $labels.dc
             }}) uses expires within 7 days. Then its holder is refused.
+          condition: >-
+            A certificate expires within 7 days, and if it is a public one, at most a quarter of its
+            life is left.
           runbook_url: "{{ $externalURL }}/user/runbooks/CertificateExpiresSoon.md"
       - alert: AuditTrailFailing
         expr: quorumvault_audit_failing == 1
@@ -755,6 +621,8 @@ groups:
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) cannot write its audit trail.
             It refuses operators' changes, and keeps account events in its store.
+          condition: >-
+            A node cannot write its audit trail.
           runbook_url: "{{ $externalURL }}/user/runbooks/AuditTrailFailing.md"
       - alert: AuditLinesLost
         expr: time() - (quorumvault_audit_loss_timestamp_seconds > 0) < 1800
@@ -766,6 +634,8 @@ groups:
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) lost lines of its audit trail.
             Its file was lost, or lines were removed before a sink had them.
+          condition: >-
+            A node has lost lines of its audit trail in the last 30 minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/AuditLinesLost.md"
       - alert: DutyFailing
         expr: quorumvault_duty_failing > 0 or increase(quorumvault_duty_errors_total[15m]) > 0
@@ -777,6 +647,8 @@ groups:
           description: >-
             The background task {{ $labels.duty }} at {{ $labels.instance }} hangs, or has had an
             unexpected error in the last 15 minutes. The process keeps running.
+          condition: >-
+            A background task hangs, or has had an unexpected error in the last 15 minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/DutyFailing.md"
       - alert: ConfigurationRefused
         expr: quorumvault_configuration_refused == 1
@@ -788,11 +660,13 @@ groups:
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) was asked to reload and found an error in its
             files. It goes on with its old configuration, but may not start again with these files.
+          condition: >-
+            A node has refused its files at the last reload.
           runbook_url: "{{ $externalURL }}/user/runbooks/ConfigurationRefused.md"
       # The nodes differ during every rotation and every change of the configuration.
       - alert: SettingsDiffer
         expr: |-
-          count by (setting) (count by (setting, digest) (quorumvault_setting_info)) > 1
+          count by (vault, setting) (count by (vault, setting, digest) (quorumvault_setting_info)) > 1
         for: 1h
         labels:
           severity: ticket
@@ -801,11 +675,13 @@ groups:
           description: >-
             This setting has differed for an hour. A client may ask any node, so the weakest node
             decides. `quorumvault cluster status` names the nodes.
+          condition: >-
+            The nodes differ in a setting that must be equal.
           runbook_url: "{{ $externalURL }}/user/runbooks/SettingsDiffer.md"
       - alert: ChangeUnfinished
         expr: |-
-          quorumvault_cluster_revision < scalar(max(quorumvault_cluster_revision))
-          or quorumvault_cluster_level < scalar(max(quorumvault_cluster_level))
+          quorumvault_cluster_revision < on (vault) group_left max by (vault) (quorumvault_cluster_revision)
+          or quorumvault_cluster_level < on (vault) group_left max by (vault) (quorumvault_cluster_level)
           or quorumvault_shards_joining > 0
         for: 1h
         labels:
@@ -815,6 +691,8 @@ groups:
           description: >-
             For an hour, node {{ $labels.node }} ({{ $labels.dc }}) has had an older cluster file
             than the others, or has not joined all shards.
+          condition: >-
+            A node has an older cluster file than another, or has not joined all shards.
           runbook_url: "{{ $externalURL }}/user/runbooks/ChangeUnfinished.md"
       - alert: NodeAlarm
         expr: |-
@@ -827,6 +705,8 @@ groups:
           description: >-
             For ten minutes, node {{ $labels.node }} ({{ $labels.dc }}) has reported an alarm or
             dropped log lines. `quorumvault cluster status` shows alarms, which may be about a peer.
+          condition: >-
+            A node reports an alarm, or drops log lines.
           runbook_url: "{{ $externalURL }}/user/runbooks/NodeAlarm.md"
       - alert: IssuerUnavailable
         expr: quorumvault_tenant_jwks_failing == 1
@@ -838,6 +718,8 @@ groups:
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) cannot fetch the keys of {{ $labels.tenant }}.
             It uses the last ones for 7 days, and cannot verify tokens with a newer key.
+          condition: >-
+            A node's last attempt to fetch a tenant's keys has failed.
           runbook_url: "{{ $externalURL }}/user/runbooks/IssuerUnavailable.md"
       - alert: DeliveryBacklog
         expr: quorumvault_delivery_backlog_seconds > 300
@@ -849,6 +731,8 @@ groups:
           description: >-
             A {{ $labels.kind }} of node {{ $labels.node }} ({{ $labels.dc }}) is over 5 minutes behind.
             The audit trail keeps the backlog, within its retention limits.
+          condition: >-
+            A sink or webhook of a node is over five minutes behind.
           runbook_url: "{{ $externalURL }}/user/runbooks/DeliveryBacklog.md"
       - alert: ListenerFull
         expr: |-
@@ -865,6 +749,8 @@ groups:
           description: >-
             The {{ $labels.listener }} listener of node {{ $labels.node }} ({{ $labels.dc }}) has
             reached its limit, and has closed or refused connections for five minutes.
+          condition: >-
+            A node's listener is at its limit, and closes or refuses over six connections a minute.
           runbook_url: "{{ $externalURL }}/user/runbooks/ListenerFull.md"
       - alert: EventLoopSlow
         # The histogram is the sum of all workers, in which one slow worker has too few ticks.
@@ -887,6 +773,8 @@ groups:
           description: >-
             For ten minutes, a worker of node {{ $labels.node }} ({{ $labels.dc }}) has often
             been over a quarter of a second late. It has too little CPU.
+          condition: >-
+            A node's event loop is often over a quarter of a second late.
           runbook_url: "{{ $externalURL }}/user/runbooks/EventLoopSlow.md"
       - alert: ErrorsHigh
         # At an overloaded node, `busy` does not count, because Overloaded reports it.
@@ -913,6 +801,8 @@ groups:
             For five minutes, more than one in twenty requests to node {{ $labels.node }} ({{
             $labels.dc }}) has failed with internal, no-quorum, hsm-unavailable, ledger-full or
             busy.
+          condition: >-
+            Over one in twenty requests to a node fail through a fault of the vault.
           runbook_url: "{{ $externalURL }}/user/runbooks/ErrorsHigh.md"
       - alert: SlowRequests
         expr: |-
@@ -929,6 +819,8 @@ groups:
           description: >-
             For ten minutes, one in a hundred {{ $labels.route }} requests to node {{ $labels.node
             }} ({{ $labels.dc }}) has taken over 3.2 s.
+          condition: >-
+            One in a hundred requests to a route of a node takes over 3.2 seconds.
           runbook_url: "{{ $externalURL }}/user/runbooks/SlowRequests.md"
       - alert: DrainedLong
         expr: quorumvault_draining == 1
@@ -940,9 +832,11 @@ groups:
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) has taken no client requests for half an
             hour. An operator may have forgotten to undrain it.
+          condition: >-
+            A node is drained.
           runbook_url: "{{ $externalURL }}/user/runbooks/DrainedLong.md"
       - alert: VersionsMixed
-        expr: count(count by (version, commit) (quorumvault_build_info)) > 1
+        expr: count by (vault) (count by (vault, version, commit) (quorumvault_build_info)) > 1
         for: 2h
         labels:
           severity: ticket
@@ -951,7 +845,333 @@ groups:
           description: >-
             Nodes of different versions have run together for two hours. That is meant for upgrades
             only.
+          condition: >-
+            The nodes run different versions.
           runbook_url: "{{ $externalURL }}/user/runbooks/VersionsMixed.md"
+      # The median, so that a node that was away or has a wrong clock does not decide.
+      - alert: BackupOld
+        expr: |-
+          time() - quantile by (vault) (0.5, quorumvault_backup_timestamp_seconds) > 3 * 3600
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The vault has no recent backup"
+          description: >-
+            No backup of the last three hours is stored. A restore would lose every registration
+            since the last one.
+          condition: >-
+            Most nodes know of no backup from the last three hours.
+          runbook_url: "{{ $externalURL }}/user/runbooks/BackupOld.md"
+      - alert: BackupLost
+        expr: |-
+          time() - (quantile by (vault) (0.5, quorumvault_backup_lost_timestamp_seconds) > 0) < 86400
+        labels:
+          severity: ticket
+        annotations:
+          summary: "A backup has vanished from the storage"
+          description: >-
+            Within the last day, the newest backup was deleted or damaged. A new one may have been
+            made, but whatever removed the old one can remove that too.
+          condition: >-
+            In the last day, the newest backup of a storage was found missing or damaged, and it has
+            not returned.
+          runbook_url: "{{ $externalURL }}/user/runbooks/BackupLost.md"
+      - alert: EndedListsOld
+        expr: |-
+          time() - quantile by (vault) (0.5, quorumvault_backup_ended_timestamp_seconds) > 600
+          and max by (vault) (quorumvault_backup_timestamp_seconds) > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Locks and deletions are not backed up"
+          description: >-
+            No lists of ended registrations were stored for ten minutes. A restore would bring
+            back the accounts that were locked or deleted since.
+          condition: >-
+            The vault has a backup, but its locks and deletions were not backed up in the last ten
+            minutes.
+          runbook_url: "{{ $externalURL }}/user/runbooks/EndedListsOld.md"
+
+  - name: quorumvault-users
+    rules:
+      # The calls of users that pass each of two steps: their token is accepted, and their account has a
+      # key. A login shows its token twice. Attempts that find no key are subtracted, because one stuck
+      # phone repeats them, and so are the probe's own sign-ins.
+      - record: step:quorumvault_calls_passed:increase10m
+        expr: |-
+          label_replace(
+            sum by (vault, tenant) (
+              increase(quorumvault_tenant_tokens_total{result="accepted",tenant!="quorumvault-probe"}[10m])
+              or -increase(quorumvault_tenant_not_registered_total{tenant!="quorumvault-probe"}[10m])
+              or -increase(quorumvault_probe_sign_ins_total[10m])) / 2,
+            "step", "token", "", "")
+          or label_replace(
+            sum by (vault, tenant) (increase(quorumvault_tenant_guesses_total{charged="yes",tenant!="quorumvault-probe"}[10m])),
+            "step", "key", "", "")
+      # The same for a typical ten minutes of the last hour. A short rush does not move the median.
+      - record: step:quorumvault_calls_passed:median1h
+        expr: |-
+          quantile_over_time(0.5, step:quorumvault_calls_passed:increase10m[1h])
+      # Only a busy tenant has this series. The total leaves out a tenant that is being set up. The
+      # value is the hour's highest median, because silence soon lowers the median.
+      - record: step:quorumvault_calls_passed:busy10m
+        expr: |-
+          max_over_time(step:quorumvault_calls_passed:median1h[1h])
+          and step:quorumvault_calls_passed:median1h >= 20
+          and sum_over_time(step:quorumvault_calls_passed:increase10m[1h:10m]) >= 100
+      # The requests that fail at each step. Of the refused tokens, the most frequent result counts.
+      - record: step:quorumvault_requests_failed:increase10m
+        expr: |-
+          label_replace(
+            topk by (vault, tenant) (1, sum by (vault, tenant, result) (increase(quorumvault_tenant_tokens_total{result!="accepted"}[10m])) > 0),
+            "step", "token", "", "")
+          or label_replace(sum by (vault, tenant) (increase(quorumvault_tenant_not_registered_total[10m])) > 0, "step", "key", "", "")
+      # Accounts whose last guess was wrong. Every node counts all of them, and the median leaves out
+      # a node that is catching up.
+      - record: quorumvault:accounts_lost:increase15m
+        expr: |-
+          clamp_min(quantile by (vault) (0.5, sum by (vault, instance) (
+            increase(quorumvault_lockouts_total[15m]) or delta(quorumvault_records{state="exhausted"}[15m]))), 0)
+      # A tenant's counter includes last guesses that were right, which are frequent after a restore. So
+      # it is scaled down if the vault has lost fewer accounts than the tenants' counters say.
+      - record: tenant:quorumvault_accounts_lost:increase15m
+        expr: |-
+          sum by (vault, tenant) (increase(quorumvault_tenant_last_guesses_total[15m])) * on (vault) group_left () (
+            quorumvault:accounts_lost:increase15m / sum by (vault) (increase(quorumvault_tenant_last_guesses_total[15m])) < 1
+            or group by (vault) (last_over_time(quorumvault_tenant_last_guesses_total[15m])))
+      # An attacker can add logins, so logins never explain more losses than this: 30, and one for every
+      # 100,000 keys in the vault. It must outlast the nodes as long as the counts of losses do.
+      - record: quorumvault:accounts_lost:ceiling15m
+        expr: |-
+          30 + quantile by (vault) (0.5, sum by (vault, instance) (last_over_time(quorumvault_records{state="active"}[15m]))) / 100000
+          or 30 * group by (vault) (last_over_time(quorumvault_tenant_proofs_total[15m]))
+      # The losses that forgetful users explain: 2 % of the logins, up to the ceiling.
+      - record: tenant:quorumvault_accounts_lost:usual15m
+        expr: |-
+          clamp_max(
+            0.02 * sum by (vault, tenant) (increase(quorumvault_tenant_proofs_total{tenant!="quorumvault-probe"}[15m]))
+              / on (vault) group_left quorumvault:accounts_lost:ceiling15m, 1)
+          * on (vault) group_left quorumvault:accounts_lost:ceiling15m
+      - record: quorumvault:accounts_lost:usual15m
+        expr: |-
+          sum by (vault) (tenant:quorumvault_accounts_lost:usual15m) or 0 * quorumvault:accounts_lost:increase15m
+      # The usual losses that really happened. Only they become locks.
+      - record: quorumvault:accounts_lost:explained15m
+        expr: quorumvault:accounts_lost:increase15m < quorumvault:accounts_lost:usual15m or quorumvault:accounts_lost:usual15m
+      # No alert reads the next two rules. They remain for operators' own queries.
+      - record: tenant:quorumvault_tokens_accepted:sum
+        expr: |-
+          sum by (vault, tenant) (quorumvault_tenant_tokens_total{result="accepted"})
+      - record: quorumvault:tokens_of_no_tenant:increase1m
+        expr: |-
+          60 * (
+            sum by (vault) (rate(quorumvault_requests_total{code="token"}[5m]))
+              - sum by (vault) (rate(quorumvault_tenant_tokens_total{result!="accepted"}[5m]))
+            or sum by (vault) (rate(quorumvault_requests_total{code="token"}[5m])))
+      # Either the probe's token fails, or failures have replaced the calls of a busy tenant. Anybody
+      # can send bad tokens, so they count only while calls do not pass. An outage soon makes the tenant
+      # look quiet, so the clause with ALERTS keeps the page while the failures go on.
+      - alert: TokensRefused
+        expr: |-
+          label_replace(max by (vault, tenant, result) (quorumvault_probe_sign_in_failures{step="token"} >= 3), "source", "probe", "", "")
+          or label_replace(
+            max by (vault, tenant, result) (
+              step:quorumvault_requests_failed:increase10m{step="token"}
+                > ignoring (result) group_left step:quorumvault_calls_passed:busy10m / 4
+              or on (vault, tenant) (
+                max_over_time(ALERTS{alertname="TokensRefused",alertstate="firing",source="users"}[5m])
+                and on (vault, tenant) max_over_time(step:quorumvault_requests_failed:increase10m{step="token"}[20m])))
+            unless on (vault, tenant)
+              step:quorumvault_calls_passed:increase10m{step="token"} >= 1 + step:quorumvault_calls_passed:median1h / 50,
+            "source", "users", "", "")
+        for: 30s
+        labels:
+          severity: page
+        annotations:
+          summary: "All tokens of the tenant {{ $labels.tenant }} are refused (failed check: {{ $labels.result }})"
+          description: >-
+            The vault refuses the tokens that {{ $labels.tenant }} issues for the {{ $labels.source
+            }}. The tenant's issuer or its settings have probably changed.
+          condition: >-
+            The probe's fresh tokens were refused in three rounds in a row, or refused tokens have
+            replaced almost all calls of a busy tenant for ten minutes.
+          runbook_url: "{{ $externalURL }}/user/runbooks/TokensRefused.md"
+      # The same rule for the second step.
+      - alert: AccountsNotFound
+        expr: |-
+          label_replace(max by (vault, tenant) (quorumvault_probe_sign_in_failures{step="key"} >= 3), "source", "probe", "", "")
+          or label_replace(
+            max by (vault, tenant) (
+              step:quorumvault_requests_failed:increase10m{step="key"}
+                > ignoring (result) group_left step:quorumvault_calls_passed:busy10m / 4
+              or on (vault, tenant) (
+                max_over_time(ALERTS{alertname="AccountsNotFound",alertstate="firing",source="users"}[5m])
+                and on (vault, tenant) max_over_time(step:quorumvault_requests_failed:increase10m{step="key"}[20m])))
+            unless on (vault, tenant)
+              step:quorumvault_calls_passed:increase10m{step="key"} >= 1 + step:quorumvault_calls_passed:median1h / 50,
+            "source", "users", "", "")
+        for: 30s
+        labels:
+          severity: page
+        annotations:
+          summary: "No recovery of the tenant {{ $labels.tenant }} finds a key"
+          description: >-
+            The tokens that {{ $labels.tenant }} issues for the {{ $labels.source }} are valid, but
+            name only accounts without a key. The tenant's issuer has probably changed its user ids
+            (sub).
+          condition: >-
+            The probe's test account had no key in three rounds in a row, or accounts without a key
+            have replaced almost all recoveries of a busy tenant for ten minutes.
+          runbook_url: "{{ $externalURL }}/user/runbooks/AccountsNotFound.md"
+      - alert: TokenCommandFailing
+        expr: |-
+          max by (vault, tenant) (quorumvault_probe_sign_in_failures{step="command"}) >= 3
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The probe gets no token of the tenant {{ $labels.tenant }}"
+          description: >-
+            The token command of {{ $labels.tenant }} gives no fresh token, so the probe cannot test
+            that tenant's sign-in. The tenant's issuer may be down. The log of the probe has the
+            reason.
+          condition: >-
+            A tenant's token command gave no fresh token in three rounds in a row.
+          runbook_url: "{{ $externalURL }}/user/runbooks/TokenCommandFailing.md"
+      # A stranger can cause the results token, alg, kid and signature. All others need a valid
+      # signature.
+      - alert: UsersFailing
+        expr: |-
+          label_replace(
+            sum by (vault, tenant) (increase(quorumvault_tenant_tokens_total{result!~"accepted|token|alg|kid|signature"}[1h]))
+              > 2000 + sum by (vault, tenant) (increase(quorumvault_tenant_tokens_total{result="accepted"}[1h])),
+            "finding", "many refused tokens", "", "")
+          or label_replace(
+            tenant:quorumvault_accounts_lost:increase15m > 4.5 + 4 * tenant:quorumvault_accounts_lost:usual15m,
+            "finding", "more lost accounts than usual", "", "")
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The tenant {{ $labels.tenant }} has {{ $labels.finding }}"
+          description: >-
+            Some users of {{ $labels.tenant }} are failing, although others may be served.
+          condition: >-
+            In an hour, a tenant's validly signed but refused tokens outnumber its accepted ones by
+            over 2,000, or in 15 minutes it loses five accounts plus four times the usual number.
+          runbook_url: "{{ $externalURL }}/user/runbooks/UsersFailing.md"
+      # A short window finds a fast attack, and a long one a slow attack. The clause for the whole vault
+      # finds a caller that hangs up before the node has learnt the outcome of its guess.
+      - alert: GuessesRunningOut
+        expr: |-
+          tenant:quorumvault_accounts_lost:increase15m > 12 + 4 * tenant:quorumvault_accounts_lost:usual15m
+          or sum_over_time(tenant:quorumvault_accounts_lost:increase15m[3h:15m])
+            > 25 + 3 * sum_over_time(tenant:quorumvault_accounts_lost:usual15m[3h:15m])
+          or on (vault) label_replace(
+            quorumvault:accounts_lost:increase15m > 20 + 4 * quorumvault:accounts_lost:usual15m
+            or sum_over_time(quorumvault:accounts_lost:increase15m[3h:15m])
+              > 40 + 3 * sum_over_time(quorumvault:accounts_lost:usual15m[3h:15m]),
+            "tenant", "unknown", "", "")
+        labels:
+          severity: page
+        annotations:
+          summary: "Accounts of the tenant {{ $labels.tenant }} are running out of guesses"
+          description: >-
+            Far more accounts than usual have used all guesses in 15 minutes or 3 hours. Their keys
+            are destroyed when the grace period ends. `quorumvault cluster guesses` shows the caller.
+          condition: >-
+            A tenant loses over 12 accounts plus four times the usual number in 15 minutes, or over
+            25 plus three times the usual number in three hours; for the whole vault, the numbers
+            are 20 and 40.
+          runbook_url: "{{ $externalURL }}/user/runbooks/GuessesRunningOut.md"
+      # A lock comes one grace period after the last guess, and that may be a day.
+      - alert: LockoutSpike
+        expr: |-
+          quantile by (vault) (0.5, increase(quorumvault_lockouts_total[15m])) > 20 + 4 * max_over_time(quorumvault:accounts_lost:explained15m[1d])
+        labels:
+          severity: page
+        annotations:
+          summary: "Many accounts lost their keys"
+          description: >-
+            Far more accounts than usual ran out of guesses and were locked within 15 minutes. Either
+            an attacker guesses passwords, or an app sends wrong ones.
+          condition: >-
+            In 15 minutes, the vault locks over 20 accounts plus four times the most losses that
+            forgetful users explained in any 15 minutes of the last day.
+          runbook_url: "{{ $externalURL }}/user/runbooks/LockoutSpike.md"
+
+  - name: quorumvault-long-windows
+    rules:
+      # A trend is too steep after a large file was removed, or with less than six hours of data. So the
+      # room that was really lost in six hours must fill the rest in four days too.
+      - alert: DiskFillsSoon
+        expr: |-
+          predict_linear(quorumvault_disk_free_bytes[6h], 4 * 86400) < 0
+            and 16 * (max_over_time(quorumvault_disk_free_bytes[6h]) - quorumvault_disk_free_bytes) > quorumvault_disk_free_bytes
+          or predict_linear(quorumvault_store_used_bytes[6h], 4 * 86400) > quorumvault_store_size_bytes
+            and 16 * (quorumvault_store_used_bytes - min_over_time(quorumvault_store_used_bytes[6h]))
+              > quorumvault_store_size_bytes - quorumvault_store_used_bytes
+        for: 1h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The disk of node {{ $labels.node }} ({{ $labels.dc }}) is full within four days"
+          description: >-
+            At the rate of the last six hours, the disk or the store of node {{ $labels.node }} ({{
+            $labels.dc }}) is full within four days.
+          condition: >-
+            At the rate of the last six hours, a node's disk or store is full within four days.
+          runbook_url: "{{ $externalURL }}/user/runbooks/DiskFillsSoon.md"
+      - alert: BudgetViolation
+        expr: increase(quorumvault_budget_violations_total[1h]) > 0
+        labels:
+          severity: page
+        annotations:
+          summary: "The log broke a rule on node {{ $labels.node }} ({{ $labels.dc }})"
+          description: >-
+            The ledger of node {{ $labels.node }} ({{ $labels.dc }}) refused something that the
+            replicated log allowed, such as a guess beyond the limit. No honest leader writes that.
+          condition: >-
+            In the last hour, a node's ledger has refused something that the replicated log allowed.
+          runbook_url: "{{ $externalURL }}/user/runbooks/BudgetViolation.md"
+      - alert: WrongShares
+        expr: |-
+          sum by (vault, seat) (increase(quorumvault_wrong_shares_total[1h])) > 0
+        labels:
+          severity: page
+        annotations:
+          summary: "Seat {{ $labels.seat }} gave a wrong share"
+          description: >-
+            A node found a wrong share of seat {{ $labels.seat }}. That seat has wrong keys, or it
+            is compromised.
+          condition: >-
+            A node has found a wrong share in the last hour.
+          runbook_url: "{{ $externalURL }}/user/runbooks/WrongShares.md"
+      - alert: BrokenSeals
+        expr: increase(quorumvault_broken_seals_total[1h]) > 0
+        labels:
+          severity: page
+        annotations:
+          summary: "Node {{ $labels.node }} ({{ $labels.dc }}) cannot decrypt a registration"
+          description: >-
+            A sealed registration could not be decrypted on node {{ $labels.node }} ({{ $labels.dc
+            }}). Its HSM has another seal key, or the record was altered.
+          condition: >-
+            A node could not decrypt a registration in the last hour.
+          runbook_url: "{{ $externalURL }}/user/runbooks/BrokenSeals.md"
+      - alert: ShareDisagreement
+        expr: increase(quorumvault_share_disagreements_total[1h]) > 0
+        labels:
+          severity: page
+        annotations:
+          summary: "Shares disagree on node {{ $labels.node }} ({{ $labels.dc }})"
+          description: >-
+            Node {{ $labels.node }} ({{ $labels.dc }}) refused an evaluation because its shares
+            disagree. Too few seats answered to say which one is wrong.
+          condition: >-
+            In the last hour, a node has refused an evaluation because its shares disagreed.
+          runbook_url: "{{ $externalURL }}/user/runbooks/ShareDisagreement.md"
       - alert: RestartLoop
         expr: |-
           changes(process_start_time_seconds{job="quorumvault"}[30m]) > 2
@@ -962,41 +1182,6 @@ groups:
           description: >-
             Node {{ $labels.node }} ({{ $labels.dc }}) has started more than twice within half an
             hour. The last log line before each start says why.
+          condition: >-
+            A node has started more than twice in half an hour.
           runbook_url: "{{ $externalURL }}/user/runbooks/RestartLoop.md"
-      # The median, so that a node that was away or has a wrong clock does not decide.
-      - alert: BackupOld
-        expr: |-
-          time() - quantile(0.5, quorumvault_backup_timestamp_seconds) > 3 * 3600
-        for: 15m
-        labels:
-          severity: ticket
-        annotations:
-          summary: "The vault has no recent backup"
-          description: >-
-            No backup of the last three hours is stored. A restore would lose every registration
-            since the last one.
-          runbook_url: "{{ $externalURL }}/user/runbooks/BackupOld.md"
-      - alert: BackupLost
-        expr: |-
-          time() - (quantile(0.5, quorumvault_backup_lost_timestamp_seconds) > 0) < 86400
-        labels:
-          severity: ticket
-        annotations:
-          summary: "A backup has vanished from the storage"
-          description: >-
-            Within the last day, the newest backup was deleted or damaged. A new one may have been
-            made, but whatever removed the old one can remove that too.
-          runbook_url: "{{ $externalURL }}/user/runbooks/BackupLost.md"
-      - alert: EndedListsOld
-        expr: |-
-          time() - quantile(0.5, quorumvault_backup_ended_timestamp_seconds) > 600
-          and max(quorumvault_backup_timestamp_seconds) > 0
-        for: 5m
-        labels:
-          severity: ticket
-        annotations:
-          summary: "Locks and deletions are not backed up"
-          description: >-
-            No lists of ended registrations were stored for ten minutes. A restore would bring
-            back the accounts that were locked or deleted since.
-          runbook_url: "{{ $externalURL }}/user/runbooks/EndedListsOld.md"

@@ -46,7 +46,7 @@ services:
   probe:
     <<: *contained
     working_dir: /var/lib/quorumvault-probe
-    command: probe --connection operator/connection.json --key probe.key --listen ${ADDRESS:-0.0.0.0}:9091
+    command: probe --connection operator/connection.json --key probe.key --listen ${ADDRESS:-0.0.0.0}:9091 ${PROBE_OPTIONS:-}
     healthcheck: {disable: true}
     volumes:
       - ./probe:/var/lib/quorumvault-probe:ro,z
@@ -75,6 +75,7 @@ services:
       - --storage.path=/data
       - --web.listen-address=127.0.0.1:9093
       - --cluster.listen-address=
+      - --enable-feature=receiver-name-in-metrics # for Watchdog
     volumes:
       - ./alertmanager:/run/alerting:ro,z
       - alertmanager:/data

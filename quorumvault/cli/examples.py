@@ -24,6 +24,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
         "quorumvault probe --connection connection.json",
         "quorumvault probe --connection connection.json --forever --every 30",
         "quorumvault probe --connection connection.json --key probe.key --listen '[::]:9091'",
+        "quorumvault probe --connection probe.json --listen 0.0.0.0:9091 --token-command a=./token",
     ),
     "events": (
         "quorumvault events --connection connection.json --level warning",

@@ -13,6 +13,7 @@ import selectors
 import signal
 import subprocess
 import time
+from threading import Event
 from typing import Final, Self
 
 from msgspec import Struct
@@ -61,24 +62,29 @@ class CommandTokens:
         """The token."""
         # The system clock also advances while a laptop sleeps.
         if not self._token or abs(time.time() - self._fetched_s) >= REUSE_S:
-            output = _run(self._command, self._timeout_s)
-            if not output.strip():
-                raise _failed("printed nothing")
-            try:
-                self._token = parse_token(decode_text(output, _OUTPUT), _OUTPUT)
-            except InputError:
-                raise _failed("printed something other than one JWT") from None
+            self._token = fetch_token(self._command, self._timeout_s)
             self._fetched_s = time.time()
         return self._token
+
+
+def fetch_token(command: TokenCommand, timeout_s: float, stop: Event | None = None) -> str:
+    """Run the command once; raises Denied. A service passes `stop`, which ends the command."""
+    output = _run(command, timeout_s, stop)
+    if not output.strip():
+        raise _failed("printed nothing")
+    try:
+        return parse_token(decode_text(output, _OUTPUT), _OUTPUT)
+    except InputError:
+        raise _failed("printed something other than one JWT") from None
 
 
 def _failed(what: str) -> Denied:
     return Denied(f"--token-command {what}; run it in a terminal: it must print only the token")
 
 
-def _run(command: TokenCommand, timeout_s: float) -> bytes:
+def _run(command: TokenCommand, timeout_s: float, stop: Event | None) -> bytes:
     # On a terminal it may ask the user. Elsewhere it gets its own session, to be killed as a whole.
-    attended = os.isatty(2)
+    attended = stop is None and os.isatty(2)
     try:
         process = subprocess.Popen(
             ["/bin/sh", "-c", command.text],
@@ -93,7 +99,7 @@ def _run(command: TokenCommand, timeout_s: float) -> bytes:
         raise _failed(f"could not be started ({error.strerror})") from None
     with process:
         try:
-            output = _read(process, timeout_s)
+            output = _read(process, timeout_s, stop or Event())
         except BaseException:
             with contextlib.suppress(OSError):
                 (os.kill if attended else os.killpg)(process.pid, signal.SIGKILL)
@@ -107,13 +113,13 @@ def _run(command: TokenCommand, timeout_s: float) -> bytes:
     return output
 
 
-def _read(process: subprocess.Popen[bytes], timeout_s: float) -> bytes:
+def _read(process: subprocess.Popen[bytes], timeout_s: float, stop: Event) -> bytes:
     """The output until the command ends. An agent that it has started may keep the pipe open."""
     output, deadline_s = b"", time.monotonic() + timeout_s
     with selectors.DefaultSelector() as selector:
         if process.stdout is not None:
             selector.register(process.stdout, selectors.EVENT_READ)
-        while time.monotonic() < deadline_s:
+        while time.monotonic() < deadline_s and not stop.is_set():
             has_ended = process.poll() is not None
             ready = selector.select(0 if has_ended else _POLL_S)
             if has_ended and not ready:

@@ -51,6 +51,31 @@ MonitoringBlind:
     at 30m: ['{finding="cannot reach nodes that serve the probe"}']
     at 60m: []
 
+NotificationsFailing:
+  fires:
+    alertmanager_notifications_failed_total{integration="pagerduty",receiver_name="page",reason="clientError"}: "0+1x30"
+    at 12m: ['{integration="pagerduty",receiver_name="page"}']
+  near miss:
+    alertmanager_notifications_failed_total{integration="pagerduty",receiver_name="page",reason="serverError"}: "0x4 1 2 3x30"
+    at 15m: []
+  clears:
+    alertmanager_notifications_failed_total{integration="pagerduty",reason="clientError"}: "0+1x20 20x20"
+    at 20m: ['{integration="pagerduty"}']
+    at 26m: []
+
+RulesFailing:
+  fires:
+    prometheus_rule_evaluation_failures_total{rule_group="rules.yml;quorumvault-users"}: "0+12x30"
+    at 12m: ['{rule_group="rules.yml;quorumvault-users",finding="fails"}']
+  near miss:
+    prometheus_rule_evaluation_failures_total{rule_group="rules.yml;quorumvault-users"}: "0x4 1x30"
+    prometheus_rule_evaluation_failures_total{rule_group="own-rules.yml;disks"}: "0+12x30"
+    at 15m: []
+  clears:
+    prometheus_rule_group_iterations_missed_total{rule_group="rules.yml;quorumvault"}: "0+1x20 20x20"
+    at 20m: ['{rule_group="rules.yml;quorumvault",finding="is too slow"}']
+    at 26m: []
+
 NodeDown:
   fires:
     up{job="quorumvault",instance="node-1:9090",dc="dc-1"}: "0x90"
@@ -143,6 +168,8 @@ ClientsRefused:
     quorumvault_share_threshold{$1}: "3x90"
     at 30m: []
   overload explains a failing probe, but not unready nodes:
+    up{$1}: "1x90"
+    up{$2}: "1x90"
     quorumvault_probe_success{node="1"}: "0x90"
     quorumvault_ready{node="1"}: "1x90"
     quorumvault_ready{node="2"}: "1x90"
@@ -152,6 +179,8 @@ ClientsRefused:
     at 30m: []
     at 40m: ['{}']
   fires:
+    up{$1}: "1x90"
+    up{$2}: "1x90"
     quorumvault_ready{node="1"}: "1x90"
     quorumvault_ready{node="2"}: "1x90"
     quorumvault_ready{node="3"}: "0x90"
@@ -520,6 +549,9 @@ DiskFillsSoon:
     quorumvault_disk_free_bytes{$1}: "1000000-600x480 1000000x720"
     at 8h: ['{$1}']
     at 18h: []
+  a download takes 2 of 92 GiB on the machine's first day:
+    quorumvault_disk_free_bytes{$1}: "92x20 90x100"
+    at 100m: []
 
 CapacityLimit:
   fires:
@@ -681,10 +713,10 @@ GuessesRunningOut:
     at 30m: []
   clears:
     quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 30x60"
-    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+9000x90"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x90"
     quorumvault_records{$1,shard="1",state="exhausted"}: "0x29 30x60"
     at 30m: ['{tenant="app"}']
-    at 60m: []
+    at 240m: []
   a few of many users forget their password:
     quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0+1x90"
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+200x90"
@@ -714,207 +746,219 @@ GuessesRunningOut:
   a password reminder brings ten times the logins, and 3 % of them fail:
     quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0+1x60 75+15x30"
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+50x60 3500+500x30"
+    quorumvault_records{$1,shard="1",state="active"}: "15000000x90"
     at 76m: []
   the caller hangs up:
     quorumvault_records{$1,shard="1",state="exhausted"}: "0+2x90"
     at 30m: ['{tenant="unknown"}']
+  a small tenant loses seven accounts in every 15 minutes:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x59 7x14 14x14 21x14 28x14 35x14"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x130"
+    at 95m: []
+    at 110m: ['{tenant="app"}']
+  such a caller also hangs up:
+    quorumvault_lockouts_total{$1}: "0x60 0+1x90"
+    at 95m: []
+    at 110m: ['{tenant="unknown"}']
+  a large vault goes down, and its usual losses are still in the window:
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1000x30 stale"
+    quorumvault_lockouts_total{$1}: "0+20x30 stale"
+    quorumvault_records{$1,shard="1",state="active"}: "15000000x30 stale"
+    at 32m: []
+  a day of added logins does not raise the ceiling:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x1500 0+10x20"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+3000x1520"
+    at 1517m: ['{tenant="app"}']
 
 TokensRefused:
   fires:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x60"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x60"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 36m: ['{tenant="app",result="kid"}']
+    at 41m: ['{source="users",tenant="app",result="kid"}']
   near miss:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300+1x90"
     quorumvault_tenant_tokens_total{$2,tenant="app",result="kid"}: "0+900x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
-  clears:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x20 600x9 603+3x60"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+30x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 30m: ['{tenant="app",result="kid"}']
-    at 32m: []
-  the users give up, but the outage goes on:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x420"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x10 330x410"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x450"
-    at 450m: ['{tenant="app",result="kid"}']
-  the nodes were restarted with the wrong key:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "3000+40x20 0x70"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x20 40+40x70"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 30m: ['{tenant="app",result="kid"}']
-  the issuer has another name, until the tenant is removed:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+50x30 1500x60"
-    quorumvault_requests_total{$1,code="token"}: "0x30 50+50x60"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x40 stale"
-    at 36m: ['{tenant="app",result="iss"}']
-    at 42m: []
-  Prometheus has a gap during the outage:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x39 _x15 900x20"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x39 _x15 1680+30x20"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x70 _x15 1x20"
-    at 89m: ['{tenant="app",result="kid"}']
-  an outage that has ended does not return with the next silence:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x9 930x30"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x9 300x30"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x70"
-    at 40m: ['{tenant="app",result="kid"}']
-    at 50m: []
   one call in 300 still succeeds:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x30 9001+1x60"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 300+300x60"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 36m: ['{tenant="app",result="kid"}']
-    at 90m: ['{tenant="app",result="kid"}']
-  Prometheus begins without data during the outage:
-    process_start_time_seconds{$1}: "-86400x90"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "432000x90"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+300x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 6m: ['{tenant="app",result="kid"}']
-    at 90m: ['{tenant="app",result="kid"}']
+    at 41m: ['{source="users",tenant="app",result="kid"}']
+    at 55m: ['{source="users",tenant="app",result="kid"}']
   Prometheus begins without data in a silent night, with one stuck phone and an unknown issuer:
-    process_start_time_seconds{$1}: "-86400x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "30000x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x90"
     quorumvault_requests_total{$1,code="token"}: "0+300x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
   a rush ends, and a few calls succeed beside stuck phones:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x60 18003+3x30"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+30x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 80m: []
   Prometheus begins without data in a quiet night, while a stranger sends tokens:
-    process_start_time_seconds{$1}: "-86400x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "432000x3 432003+3x19 432060x60"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+300x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 3m: []
     at 10m: []
     at 60m: []
   the tenant is being set up:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "5x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="aud"}: "0+10x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
   a stranger sends tokens in a quiet hour:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+6x50 300x40"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+2x50 100x40"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="signature"}: "0+900x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 58m: []
     at 90m: []
   a busy tenant falls silent, except for one phone:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x30 9000x90"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+6x120"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x100"
     at 40m: []
     at 100m: []
-  two hours into a silence, a stranger sends two requests and then a flood:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+60x60 3600x150"
-    quorumvault_requests_total{$1,code="token"}: "1x180 3x10 3+900x20"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x205"
-    at 185m: []
-    at 205m: []
   every user fails, but fewer try:
     quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+90x60 5400x30"
     quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x60 15+15x30"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 66m: ['{tenant="app",result="kid"}']
+    at 71m: ['{source="users",tenant="app",result="kid"}']
   the probe has stopped, and a stranger sends tokens:
     quorumvault_tenant_tokens_total{$1,tenant="quorumvault-probe",result="accepted"}: "0+90x30 2700x60"
     quorumvault_tenant_tokens_total{$1,tenant="quorumvault-probe",result="kid"}: "0+900x90"
-    quorumvault_tenant_keys{$1,tenant="quorumvault-probe"}: "1x90"
     at 40m: []
+  clears:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x14 903+3x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+30x90"
+    at 45m: ['{source="users",tenant="app",result="kid"}']
+    at 48m: []
+  the nodes were restarted with the wrong key:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "3000+40x20 0x70"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x20 40+40x70"
+    at 31m: ['{source="users",tenant="app",result="kid"}']
+  the page lasts while a few users go on failing, and ends when none tries:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x320"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x10 331+1x240 571x70"
+    at 280m: ['{source="users",tenant="app",result="kid"}']
+    at 320m: []
+  Prometheus restarts during the outage:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x119 stale _x2 900x20"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x119 stale _x2 3720+30x20"
+    at 170m: ['{source="users",tenant="app",result="kid"}']
+  an outage that has ended does not return with a stranger in the next silence:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+30x30 900x99 902x40"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 30+30x140"
+    at 130m: ['{source="users",tenant="app",result="kid"}']
+    at 160m: []
+  the probe's accepted token does not hide that three calls a minute fail:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+7x60 421+1x30"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x60 9+9x30"
+    quorumvault_probe_sign_ins_total{tenant="app"}: "0+1x90"
+    at 72m: ['{source="users",tenant="app",result="kid"}']
+  requests without a token, or of an unknown issuer, are no evidence:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+50x30 1500x60"
+    quorumvault_requests_total{$1,code="token"}: "0+900x90"
+    at 45m: []
+  a phone that keeps finding no key does not make a tenant busy:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+12x60 720x30"
+    quorumvault_tenant_not_registered_total{$1,tenant="app"}: "0+12x60 720x30"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="signature"}: "0+900x90"
+    at 80m: []
+  a short rush does not make a tenant busy:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0x60 600+600x4 3000x30"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+30x90"
+    at 80m: []
+  the probe's token is refused in three rounds, and its page ends although no user calls:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="aud"}: "0+3x10 30x80"
+    quorumvault_probe_sign_in_failures{tenant="app",step="token",result="aud"}: "1+1x9 stale"
+    at 2m: []
+    at 3m: ['{source="probe",tenant="app",result="aud"}']
+    at 11m: []
 
 AccountsNotFound:
   fires:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x30 300x60"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 10+10x60"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 36m: ['{tenant="app"}']
+    at 41m: ['{source="users",tenant="app"}']
   near miss:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x90"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+900x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
-  clears:
-    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x20 200x9 201+1x60"
-    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x20 10+10x70"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 30m: ['{tenant="app"}']
-    at 32m: []
-  the users give up, but the outage goes on:
-    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x30 300x420"
-    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 20+20x10 220x410"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x450"
-    at 450m: ['{tenant="app"}']
   the tenant is being set up:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+1x5 5x85"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+10x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 30m: []
   a busy tenant falls silent, except for one phone:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+30x30 900x90"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+4x120"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x100"
     at 100m: []
   every user fails, but fewer try:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+30x60 1800x30"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x60 15+15x30"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
-    at 66m: ['{tenant="app"}']
+    at 71m: ['{source="users",tenant="app"}']
   the app tries a recovery for each new user:
     quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+2x80 160x10"
     quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+10x90"
-    quorumvault_tenant_keys{$1,tenant="app"}: "1x90"
     at 88m: []
+  clears:
+    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x30 300x14 301+1x60"
+    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 10+10x70"
+    at 45m: ['{source="users",tenant="app"}']
+    at 48m: []
+  the page lasts while a few users go on failing:
+    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+10x30 300x250"
+    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 20+20x10 221+1x240"
+    at 280m: ['{source="users",tenant="app"}']
+  the probe's test account has no key:
+    quorumvault_probe_sign_in_failures{tenant="app",step="key"}: "1+1x9 0x5"
+    at 2m: []
+    at 3m: ['{source="probe",tenant="app"}']
+    at 11m: []
 
 UsersFailing:
-  one call in 300 still succeeds:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+1x30"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+300x30"
-    at 30m: ['{tenant="app",finding="only refused tokens"}']
   fires:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+10x30 300x60"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 10+10x60"
-    at 35m: ['{tenant="app",finding="only refused tokens"}']
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+10x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="aud"}: "0+285x90"
+    at 30m: ['{tenant="app",finding="many refused tokens"}']
   near miss:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300+30x90"
-    quorumvault_tenant_tokens_total{$2,tenant="app",result="kid"}: "0+900x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+300x90"
     quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 4x60"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x90"
     at 30m: []
   clears:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300x30 301+1x60"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+10x90"
-    at 30m: ['{tenant="app",finding="only refused tokens"}']
-    at 32m: []
-  the nodes of a quiet vault were restarted with the wrong key:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "300x20 0x70"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x20 10+10x70"
-    at 30m: ['{tenant="app",finding="only refused tokens"}']
-  a few recoveries find no key:
-    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0+2x30 60x60"
-    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0x30 4+4x60"
-    at 35m: ['{tenant="app",finding="only accounts without a key"}']
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+10x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="aud"}: "0+285x30 8550x60"
+    at 30m: ['{tenant="app",finding="many refused tokens"}']
+    at 90m: []
+  a stuck phone tries every six seconds, and nobody else calls:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="exp"}: "0+30x90"
+    at 90m: []
+  a stranger sends tokens without a valid signature:
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="token"}: "0+900x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="alg"}: "0+900x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0+900x90"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="signature"}: "0+900x90"
+    at 90m: []
+  on launch day, the app begins with a recovery:
+    quorumvault_tenant_guesses_total{$1,tenant="app",charged="yes"}: "0x90"
+    quorumvault_tenant_not_registered_total{$2,tenant="app"}: "0+900x90"
+    at 90m: []
   five accounts use their last guess:
-    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 3x60"
-    quorumvault_tenant_last_guesses_total{$2,tenant="app"}: "0x29 2x60"
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x29 5x60"
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x90"
     at 30m: ['{tenant="app",finding="more lost accounts than usual"}']
-  an attacker hides the losses behind logins of its own:
-    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x60 0+2x30"
-    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x30"
-    at 75m: ['{tenant="app",finding="more lost accounts than usual"}']
-  such an attacker also hangs up:
-    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x90"
-    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x30"
-    quorumvault_lockouts_total{$1}: "0x60 0+10x30"
-    at 75m: ['{tenant="unknown",finding="more lost accounts than usual"}']
+
+TokenCommandFailing:
+  fires:
+    quorumvault_probe_sign_in_failures{tenant="app",step="command"}: "1+1x30"
+    at 7m: ['{tenant="app"}']
+  near miss:
+    quorumvault_probe_sign_in_failures{tenant="app",step="command"}: "1+1x4 0x30"
+    quorumvault_probe_sign_in_failures{tenant="app",step="token",result="kid"}: "1+1x30"
+    at 7m: []
+  clears:
+    quorumvault_probe_sign_in_failures{tenant="app",step="command"}: "1+1x10 0x30"
+    at 10m: ['{tenant="app"}']
+    at 11m: []
 
 ProbeKeyGone:
   fires:
@@ -1078,6 +1122,11 @@ CertificateExpiresSoon:
     quorumvault_tls_not_after_timestamp_seconds{$1,certificate="node"}: "518400x30 31536000x60"
     at 30m: ['{$1,certificate="node"}']
     at 60m: []
+  a public certificate of 160 hours pages only in the last quarter of its life:
+    quorumvault_tls_not_before_timestamp_seconds{$1,certificate="public"}: "-428400x90"
+    quorumvault_tls_not_after_timestamp_seconds{$1,certificate="public"}: "147600x90"
+    at 50m: []
+    at 70m: ['{$1,certificate="public"}']
 
 AuditTrailFailing:
   fires:
@@ -1365,8 +1414,8 @@ EndedListsOld:
     quorumvault_backup_timestamp_seconds{node="1"}: "60x60"
     at 30m: ['{}']
   near miss:
-    quorumvault_backup_ended_timestamp_seconds{node="1"}: "0+60x22 1320x30"
-    quorumvault_backup_ended_timestamp_seconds{node="2"}: "0+60x22 1320x30"
+    quorumvault_backup_ended_timestamp_seconds{node="1"}: "0+60x22 1320x7 1860+60x30"
+    quorumvault_backup_ended_timestamp_seconds{node="2"}: "0+60x22 1320x7 1860+60x30"
     quorumvault_backup_ended_timestamp_seconds{node="3"}: "0x300"
     quorumvault_backup_timestamp_seconds{node="1"}: "60x60"
     at 30m: []

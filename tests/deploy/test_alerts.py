@@ -13,7 +13,7 @@ from cluster.raft.alarms import CRITICAL
 from node.monitoring import alarms
 from tests.support import ROOT
 from tests.support.deploy import listed_metrics
-from tests.support.deploy.alert_cases import CASES, promtool_tests
+from tests.support.deploy.alert_cases import CASES, beside_another_vault, promtool_tests
 from tests.support.deploy.prometheus_rules import (
     ALL_RULES,
     METRIC,
@@ -30,6 +30,25 @@ from tests.support.deploy.quicker import milliseconds
 ALERTS = [rule for rule in ALL_RULES if "alert" in rule]
 ALERTMANAGER = ROOT / "deploy" / "alertmanager"
 SECTIONS = ["Meaning", "Impact", "Diagnosis", "Next steps"]
+OTHER_PAIRS = [("3", promtool_tests), ("2", beside_another_vault)]
+RELEASED_RECORDS = {
+    "quorumvault:nodes:count",
+    "quorumvault:nodes_taking_part:count",
+    "quorumvault:nodes_usable:count",
+    "quorumvault:nodes_unseen:count",
+    "link:quorumvault_link_faults:info",
+    "node:quorumvault_link_faults:count",
+    "cause:quorumvault_link_faults:info",
+    "quorumvault:failures_tolerated:min",
+    "tenant:quorumvault_tokens_accepted:sum",
+    "quorumvault:tokens_of_no_tenant:increase1m",
+    "instance:quorumvault_disk_commit_seconds:p99_rate5m",
+    "instance:quorumvault_loop_late_seconds:p99_rate5m",
+    "instance_route:quorumvault_request_seconds:p99_rate5m",
+    "instance:quorumvault_requests_failed:ratio_rate5m",
+    "quorumvault:accounts_lost:usual15m",
+}
+"""Those of 0.7.0 and of the dashboards of 0.8.0. Operators' queries may use them."""
 
 
 def name(rule):
@@ -50,14 +69,18 @@ def test_the_rules_and_the_configurations_are_well_formed():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", PROMTOOLS)
-def test_every_alert_fires_clears_and_ignores_a_near_miss(tmp_path, version):
+@pytest.mark.parametrize(
+    ("version", "make_tests"),
+    [("2", promtool_tests), ("3", beside_another_vault)]
+    + [pytest.param(*each, marks=pytest.mark.search) for each in OTHER_PAIRS],
+)
+def test_every_alert_fires_clears_and_ignores_a_near_miss(tmp_path, version, make_tests):
     files = [PROMETHEUS / "tests" / "recorded.yml"]
     for alert in ALERTS:
         rules, tests = tmp_path / f"{name(alert)}-rules.yml", tmp_path / f"{name(alert)}.yml"
         group = {"name": "quorumvault", "rules": with_records(alert)}
         rules.write_text(yaml.safe_dump({"groups": [group]}))
-        document = {"rule_files": [rules.name], "tests": promtool_tests(alert)}
+        document = {"rule_files": [rules.name], "tests": make_tests(alert)}
         tests.write_text(yaml.safe_dump(document))
         files.append(tests)
     run_tool(PROMTOOLS[version], "test", "rules", *map(str, files))
@@ -86,7 +109,8 @@ def test_every_alert_has_tests_for_firing_clearing_and_a_near_miss(alert):
 def test_every_alert_has_a_severity_annotations_and_a_runbook(alert):
     assert alert["labels"]["severity"] in {"page", "ticket"}
     notes = alert["annotations"]
-    assert notes.keys() == {"summary", "description", "runbook_url"}
+    assert notes.keys() == {"summary", "description", "condition", "runbook_url"}
+    assert re.fullmatch(r"[A-Z](?:(?!\. |\{\{).)*\.", notes["condition"]), "one plain sentence"
     assert notes["runbook_url"] == "{{ $externalURL }}" + f"/user/runbooks/{name(alert)}.md"
     page = (ROOT / "docs" / "runbooks" / f"{name(alert)}.md").read_text()
     assert page.startswith(f"# {name(alert)}\n\nSeverity: {alert['labels']['severity']}.\n")
@@ -102,7 +126,7 @@ def test_every_alert_has_a_severity_annotations_and_a_runbook(alert):
 def test_recorded_series_are_used_and_follow_the_naming_convention():
     used = " ".join(rule["expr"] for rule in ALL_RULES)
     used += " ".join(path.read_text() for path in (ROOT / "deploy" / "grafana").rglob("*.json"))
-    used += " tenant:quorumvault_tokens_accepted:sum"  # released, so operators' queries may use it
+    used += " ".join(RELEASED_RECORDS)
     for record in RECORDED:
         assert re.fullmatch(r"[a-z_]+:[a-z_]+:[a-z0-9_]+", record)
         assert record in used
@@ -125,11 +149,59 @@ def test_alertmanager_has_a_receiver_for_every_severity_and_inhibits_only_known_
     assert named <= set(map(name, ALERTS))
 
 
-def test_each_sign_of_failing_users_is_sent_at_most_twice_a_day():
-    routes = yaml.safe_load((ALERTMANAGER / "alertmanager.yml").read_text())["route"]["routes"]
-    (route,) = (each for each in routes if each["matchers"] == ['alertname = "UsersFailing"'])
-    assert milliseconds(route["group_interval"]) >= milliseconds("12h")
-    assert {"tenant", "finding"} <= set(route["group_by"]), "one sign must not delay another"
+def test_the_released_recording_rules_remain_and_none_reads_itself_or_a_later_one():
+    assert set(RECORDED) >= RELEASED_RECORDS
+    for group in yaml.safe_load(RULES.read_text())["groups"]:
+        earlier = set()
+        for rule in group["rules"]:
+            assert set(re.findall(r"\w+:\w+:\w+", rule["expr"])) <= earlier, rule
+            earlier.add(rule.get("record"))
+
+
+def test_no_rule_looks_back_over_a_day_and_no_long_window_delays_the_page_for_an_outage():
+    for group in yaml.safe_load(RULES.read_text())["groups"]:
+        is_urgent = any(rule.get("alert") == "NoLeader" for rule in group["rules"])
+        for rule in group["rules"]:
+            windows = re.findall(r"(?:\[|offset )(\w+)", rule["expr"])
+            limit_ms = milliseconds("15m" if is_urgent else "1d")
+            assert all(milliseconds(each) <= limit_ms for each in windows), rule
+
+
+def test_alertmanager_neither_groups_nor_inhibits_across_vaults():
+    document = yaml.safe_load((ALERTMANAGER / "alertmanager.yml").read_text())
+    routes = [document["route"], *document["route"]["routes"]]
+    assert all("vault" in each["group_by"] for each in routes if "group_by" in each)
+    assert all("vault" in each["equal"] for each in document["inhibit_rules"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("labels", "failures", "arrives"),
+    [
+        ('receiver_name="page"', "0+1x30", False),
+        ('receiver_name="page"', "0x9 1 2 3x20", True),
+        ('receiver_name="ticket"', "0+1x30", True),
+        ('integration="webhook"', "0+1x30", True),
+    ],
+    ids=["pages fail", "pages fail briefly", "tickets fail", "the receiver is not named"],
+)
+def test_the_watchdog_stops_only_while_pages_keep_failing(tmp_path, labels, failures, arrives):
+    series = {
+        'up{job="quorumvault"}': "1x30",
+        f"alertmanager_notifications_failed_total{{{labels}}}": failures,
+    }
+    expected = [{"labels": "{}", "value": int(arrives)}]
+    query = 'count(ALERTS{alertname="Watchdog"}) or vector(0)'
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [
+            {"expr": query, "eval_time": f"{at}m", "exp_samples": expected} for at in range(13, 30)
+        ],
+    }
+    path = tmp_path / "test.yml"
+    path.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [test]}))
+    run_tool("promtool", "test", "rules", str(path))
 
 
 def test_every_alarm_of_the_status_names_an_alert():

@@ -44,8 +44,8 @@ def test_every_alert_that_could_begin_late_is_tried():
         and rule.get("for", "1m") not in {"30s", "1m"}
     }
     # alert_cases.yml has the rest. The first takes hours. DutyFailing reports a bug, which remains
-    # although the duty works again.
-    rest = {"DiskFillsSoon", "DutyFailing"}
+    # although the duty works again. The last two report alerts that may already have been lost.
+    rest = {"DiskFillsSoon", "DutyFailing", "NotificationsFailing", "RulesFailing"}
     assert could == {*FAULTS, *rest}
 
 

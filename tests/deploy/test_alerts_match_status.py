@@ -9,6 +9,7 @@ import yaml
 
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.judge import judge
+from node.monitoring.usable import Fitness
 from node.monitoring.verdict import Silent
 from tests.support.deploy.prometheus_rules import ALERTS, PROMTOOLS, run_tool, with_records
 from tests.support.node import five_reports as f
@@ -64,8 +65,11 @@ def gives_shares(report):
     return has_state and is_there and report.hsm.healthy and report.room != "full"
 
 
-def series(told):
-    """What Prometheus gets from nodes with these reports, and from the probe."""
+def series(told, new_nodes):
+    """What Prometheus gets from nodes with these reports, and from the probe.
+
+    Only the `new_nodes` export whether they are usable, as nodes do since 0.9.0.
+    """
     yield 'quorumvault_probe_timestamp_seconds{instance="probe"}', "0+60x3"
     yield "quorumvault_share_givers", f"{sum(map(gives_shares, told.values()))}x3"
     yield "quorumvault_share_threshold", "3x3"
@@ -83,6 +87,10 @@ def series(told):
                 f"quorumvault_shards_joining{{{own}}}": not report.groups[0].ledger_complete,
                 f'quorumvault_disk_room{{{own},room="{report.room}"}}': True,
             }
+            if node in new_nodes:
+                takes_part = report.checks["quorum"].ok and report.groups[0].ledger_complete
+                is_usable = Fitness.of(report).is_usable(takes_part=takes_part)
+                values[f"quorumvault_usable{{{own}}}"] = is_usable
             for name, check in report.checks.items():
                 values[f'quorumvault_check{{{own},check="{name}"}}'] = check.ok
             for peer in report.peers:
@@ -90,7 +98,7 @@ def series(told):
         yield from ((name, f"{int(value)}x3") for name, value in values.items())
 
 
-def case(pair):
+def case(pair, new_nodes):
     told = f.five()
     for node, name in zip((4, 5), pair, strict=True):
         FAULTS.get(name, fails(name))(told, node)
@@ -102,7 +110,9 @@ def case(pair):
     return {
         "name": " and ".join(pair),
         "interval": "1m",
-        "input_series": [{"series": name, "values": values} for name, values in series(told)],
+        "input_series": [
+            {"series": name, "values": each} for name, each in series(told, new_nodes)
+        ],
         "promql_expr_test": [
             {"expr": expr, "eval_time": "3m", "exp_samples": [{"labels": "{}", "value": value}]}
             for expr, value in expected.items()
@@ -111,11 +121,13 @@ def case(pair):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", PROMTOOLS)
-def test_any_two_faults_leave_the_same_tolerance_and_page_only_if_it_is_0(version, tmp_path):
+@pytest.mark.parametrize(("version", "new_nodes"), [("2", (1, 2, 4)), ("3", (3, 5))])
+def test_any_two_faults_leave_the_same_tolerance_and_page_only_if_it_is_0(
+    version, new_nodes, tmp_path
+):
     shown = {"record": "shown", "expr": TOLERATED}
     rules = with_records(ALERTS["QuorumAtRisk"], ALERTS["ShareGiversShort"], shown)
     (tmp_path / "rules.yml").write_text(yaml.safe_dump({"groups": [{"name": "a", "rules": rules}]}))
-    tests = {"rule_files": ["rules.yml"], "tests": [case(pair) for pair in PAIRS]}
+    tests = {"rule_files": ["rules.yml"], "tests": [case(pair, new_nodes) for pair in PAIRS]}
     (tmp_path / "test.yml").write_text(yaml.safe_dump(tests))
     run_tool(PROMTOOLS[version], "test", "rules", str(tmp_path / "test.yml"))

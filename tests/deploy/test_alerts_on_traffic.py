@@ -26,7 +26,6 @@ NOON = 12 * HOUR
 FOR_EVER = 100 * DAY
 OUTAGES = {
     "other signature": "TokensRefused",
-    "other issuer": "TokensRefused",
     "expired token": "TokensRefused",
     "no key": "AccountsNotFound",
 }
@@ -82,8 +81,8 @@ def nuisances(days, seed):
 
 @pytest.mark.search
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("size", SIZES)
-def test_an_honest_month_pages_nobody(pages, size):
+@pytest.mark.parametrize("users", [*SIZES.values(), Users(0, 0)], ids=[*SIZES, "no users"])
+def test_an_honest_month_pages_nobody(pages, users):
     month = [
         *nuisances(30, seed=1),
         *upgrade(DAY + NOON),
@@ -92,7 +91,7 @@ def test_an_honest_month_pages_nobody(pages, size):
         during(15 * DAY + NOON, 6 * HOUR, down=(3,)),
         *restore(21 * DAY + NOON),
     ]
-    assert pages(SIZES[size], month, range(0, 30 * DAY, 2)) == []
+    assert pages(users, month, range(0, 30 * DAY, 2)) == []
 
 
 @pytest.mark.sample(2)
@@ -127,14 +126,26 @@ def test_a_plain_attack_pages_without_a_history(pages, size, hangs_up, version):
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("version", PROMTOOLS)
 @pytest.mark.parametrize("call", OUTAGES)
-def test_an_outage_of_a_large_vault_pages_in_six_minutes_with_hardly_a_history(
+def test_an_outage_of_a_large_vault_pages_in_eleven_minutes_with_hardly_a_history(
     pages, call, version
 ):
     outage = during(NOON, HOUR, every_call=call)
-    (page,) = pages(SIZES["large"], [outage], range(NOON - 10, NOON + 2 * HOUR), version)
+    (page,) = pages(SIZES["large"], [outage], range(NOON - 20, NOON + 2 * HOUR), version)
     assert (page.alert, page.tenant) == (OUTAGES[call], "app")
-    assert page.minutes.start <= NOON + 6
+    assert page.minutes.start <= NOON + 11
     assert page.minutes.stop == NOON + HOUR
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("seed", range(3))
+def test_a_small_tenant_that_loses_44_keys_an_hour_pages_within_the_hour_and_stays(pages, seed):
+    attack = during(NOON, 12 * HOUR, victims=44 / HOUR)
+    found = pages(Users(300 * 365, 0.02), [attack], range(6 * HOUR, DAY), seed=seed)
+    paged = [each.minutes for each in found if each.alert == "GuessesRunningOut"]
+    print(*paged)  # noqa: T201 - the figures
+    assert NOON < paged[0].start <= NOON + HOUR
+    assert paged[-1].start <= NOON + 2 * HOUR, "the long window has taken over"
+    assert paged[-1].stop == DAY
 
 
 @pytest.mark.search
@@ -161,7 +172,7 @@ def test_long_outages_and_repeated_or_growing_attacks_page(pages, size):
         assert paged("GuessesRunningOut", attack)[0].start <= attack.start + 8
     for outage in outages:
         (minutes,) = paged(OUTAGES[outage.changes["every_call"]], outage)
-        assert minutes.start <= outage.start + (6 if size == "large" else 30)
+        assert minutes.start <= outage.start + 12
         assert minutes.stop >= outage.start + outage.length
     assert any(x.alert == "GuessesRunningOut" and x.minutes.stop > 17 * DAY for x in found)
     assert found[0].minutes.start >= attacks[0].start

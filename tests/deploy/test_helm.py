@@ -181,6 +181,16 @@ def test_a_release_without_a_node_has_only_the_services(site):
     }
 
 
+def test_the_probe_can_run_the_scripts_of_a_secret(site):
+    objects = site.render(f"{SERVICES},probe.signInSecret=scripts")
+    pod = objects["Deployment/vault-probe"]["spec"]["template"]["spec"]
+    assert {"name": "sign-in", "secret": {"secretName": "scripts", "defaultMode": 0o550}} in pod[
+        "volumes"
+    ]
+    mounts = {each["name"]: each["mountPath"] for each in pod["containers"][0]["volumeMounts"]}
+    assert mounts["sign-in"] == "/etc/quorumvault/sign-in"
+
+
 def test_the_network_policy_never_opens_the_ops_port_to_everybody(site):
     def rules(settings):
         policy = site.render(f"networkPolicy.enabled=true,{settings}")["NetworkPolicy/vault"]

@@ -31,6 +31,8 @@ IN_THE_SEARCH = [
     pytest.param(name, marks=pytest.mark.search) for name in INCIDENTS if name not in IN_THE_GATE
 ]
 ALERT_S = 180 + 900 / FACTOR
+CLEAR_S = ALERT_S + 900 / FACTOR
+"""A long window adds up a short one, and each is cut to 15 minutes."""
 DESTRUCTIVE = re.compile(r"member replace|make replace|replace (the|this) node|initialise\b")
 
 
@@ -74,7 +76,7 @@ def test_an_incident_is_reported_with_its_cause_and_its_repair_works(stack, on_c
     finally:
         assert incident.story in stack.must("incident", UNDO="yes")
     kept(stack)
-    wait_until(lambda: incident.alert not in on_call.sent(), "the alert clears", ALERT_S, every_s=1)
+    wait_until(lambda: incident.alert not in on_call.sent(), "the alert clears", CLEAR_S, every_s=1)
 
 
 def test_the_manuals_maintenance_pages_nobody(stack, on_call):

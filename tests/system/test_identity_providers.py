@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import re
+import sys
+from functools import partial
 
 import httpx
 import jwt
@@ -11,7 +15,11 @@ import pytest
 from node.config import node_toml
 from quorumvault import Denied, SignInRequired, Unavailable, Vault
 from quorumvault.admin.doctor import tenants
+from quorumvault.admin.probe.sign_in import COMMAND_S, SignIn, SignInResult, SignInStep
+from quorumvault.cli.token_command import TokenCommand, fetch_token
+from quorumvault.connection import load
 from tests.support import ROOT
+from tests.support.system import identity_providers
 from tests.support.system.harness import vault5
 from tests.support.system.identity_providers import Canaille, HashiCorpVault
 from tests.support.system.rotation import reload
@@ -115,3 +123,36 @@ def test_canaille_whose_keys_name_no_algorithm(vault, tmp_path):
         tenancy.table = tenancy.table.replace("RS512", "PS256")
         tenancy.configure()
         assert header(tenancy.recovers_after_rotation(key, token))["alg"] == "PS256"
+
+
+def test_the_manuals_token_command_signs_in_at_a_real_issuer(vault, tmp_path, monkeypatch):
+    with Canaille(tmp_path / "provider") as provider:
+        provider.start()
+        grants = "--grant-types=authorization_code", "--grant-types=password"
+        scopes = "--scope=openid", "--scope=vault:restore"
+        provider.command("set", "client", provider.app, *grants, *scopes)
+        tenancy = Tenancy(vault, provider, "Canaille")
+        tenancy.configure()
+        tenancy.call(provider.sign_in(**AS_ADVISED), "register", PASSWORD)
+        provider.command(
+            "set", "client", provider.app, "--token-endpoint-auth-method=client_secret_post"
+        )
+        settings = {
+            "token_url": provider.metadata["token_endpoint"],
+            "client_id": provider.client_id,
+            "client_secret": provider.client_secret,
+            "username": identity_providers.USER,
+            "password": identity_providers.PASSWORD,
+        }
+        (tmp_path / "my-app.json").write_text(json.dumps(settings))
+        monkeypatch.setenv("SSL_CERT_FILE", str(provider.ca_file))
+        monkeypatch.setenv("no_proxy", "*")
+        text = f"{sys.executable} {ROOT}/docs/examples/sign_in.py {tmp_path}/my-app.json"
+
+        def try_sign_in():
+            sign_in = SignIn("members", partial(fetch_token, TokenCommand.here(text), COMMAND_S))
+            return asyncio.run(sign_in.round(load(vault.connection_file), 30))
+
+        assert try_sign_in() == SignInResult()
+        provider.stop()
+        assert try_sign_in().failed is SignInStep.COMMAND

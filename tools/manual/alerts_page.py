@@ -28,7 +28,7 @@ clear.
 
 [prometheus.yml](../../deploy/prometheus/prometheus.yml) is an example. The rules work with \
 Prometheus 2 and 3. Scrape and evaluate at least
-once a minute, and keep 14 days of data. Then [set up \
+once a minute, and keep at least two days of data. Then [set up \
 notifications](../operate/monitor.md#set-up-notifications).
 
 - Scrape every node's ops listener as the job `quorumvault`, with the label `dc`. List the five \
@@ -40,6 +40,12 @@ adds its id as the label `node`. The probe's `/targets`
 reports when it is cut off from its peers.
 - Scrape the probe as the job `quorumvault-probe`. Do not add the labels `node` and `dc`, because\
  the probe sets them to the node that it tested.
+- Scrape Prometheus and Alertmanager too. Start Alertmanager 0.27 or later with \
+`--enable-feature=receiver-name-in-metrics`,
+  so that [Watchdog](../runbooks/Watchdog.md) stops while pages are not delivered.
+- If one Prometheus scrapes several vaults, give the targets of each vault, including its probe, \
+their own value of the label `vault`.
+  The alerts and Alertmanager then keep the vaults apart. The dashboards do not.
 - Start Prometheus with `--web.user-assets=FOLDER`, where FOLDER is a copy of `docs/`, and with a\
  `--web.external-url` that your browser can
   reach. Each alert then links to its runbook, which Prometheus serves even while all nodes are \
@@ -49,45 +55,40 @@ down. The Debian package installs a copy of `docs/` in
 
 ## Alerts about users
 
-Users forget passwords, phones repeat failing calls, and anybody can send a bad token. So these \
-alerts compare each tenant with its own past.
-A weaker sign opens the ticket [UsersFailing](../runbooks/UsersFailing.md).
+**Only the probe's [token command](../operate/monitor.md#test-a-tenants-sign-in) can see the \
+outage of a quiet tenant, or a changed `iss`.**
+Without it, the alerts have only the nodes' counts. Silence is no evidence there, and neither is a \
+request without a token or with an unknown issuer.
 
-| alerts | page if | what is usual | without a history |
-|---|---|---|---|
-| TokensRefused, AccountsNotFound | almost no call succeeds, \
-and failing requests have taken the place \
-of 40 usual calls | the calls of the last hour if there were over five a minute, and \
-otherwise the recoveries at the same time a week ago | A busy tenant needs a few minutes of \
-successful calls. If a new Prometheus sees none, TokensRefused uses the nodes' average since their \
-start, provided that two thirds as many calls fail with the tenant's issuer. \
-A quiet tenant needs a week with these rules, and gets only the ticket until then |
-| GuessesRunningOut, LockoutSpike | far more accounts than usual use all guesses | the losses for\
- each login, either on the last day or up to 13 days ago, whichever is lower, and at most 3 % | \
-The usual losses are 2 % of the logins |
+| term | meaning |
+|---|---|
+| call | For TokensRefused, two accepted tokens, which one login shows. For AccountsNotFound, one \
+guess. Attempts that find no key and the probe's sign-ins do not count |
+| busy | The tenant had at least 100 calls in the last hour, \
+and 20 in a typical ten minutes of it (the median). \
+Three logins a minute are enough |
+| replaced | In the last ten minutes, the tenant had fewer calls than one plus 2 % of the typical \
+number, and more failed requests than a quarter of the hour's highest typical number |
+| usual number | The accounts that forgetful users lose: 2 % of the tenant's logins. In 15 \
+minutes it is at most 30, plus one for every 100,000 keys in the vault |
 
-Almost no call succeeds if the successes are at most 2 % of the usual calls, and 1 % of the \
-failing requests. While a few calls do succeed, the page gives way to the ticket after about two \
-hours without a week of history, and otherwise within about a day. Without that \
-week, an outage also opens only the ticket if it follows an hour with few or no successful calls, \
-or a gap of over an hour in Prometheus's data.
+A page for a busy tenant ends when calls succeed again, or when none has failed for half an hour. \
+It does not return after a gap of over five
+minutes in Prometheus's data, unless the tenant still counts as busy.
 
-Failing requests take the place of the usual calls while they number more than a quarter of those \
-calls, at the last hour's highest rate. One failing call makes two or three requests. A tenant with\
- fewer than about 200 recoveries a day may raise neither a page nor the ticket when all its calls \
-fail.
-
-An attacker can add logins, so a tenant's usual losses in 15 minutes have a ceiling. It is 30, or \
-a fifth of the tenant's logins in a busy 15 minutes (the upper quartile of the last week), \
-whichever is higher. With up to 150 such logins, no added logins can hide more than 132 losses, \
-or somewhat more if the caller hangs up. The ceiling needs up to an hour of history.
+An attacker can add logins, but only up to the ceiling of the usual number. In a small vault, no \
+added logins can hide more than 132 lost accounts in
+15 minutes, or 1,105 in three hours. The numbers are 140 and 1,120 if the caller hangs up, for \
+each tenant at which it can log in. The three hours
+are added up every 15 minutes.
 """
 _SECTIONS: Final = {
-    "page": "## Alerts that page\n",
+    "page": "## Alerts that page\n\nAn alert fires when its condition has held for the delay.\n",
     "ticket": "## Alerts that open a ticket\n\nThese can wait for working hours.\n",
     "watchdog": "## The alert that must keep arriving\n",
 }
-"""The beginning of each receiver's list."""
+"""The beginning of each receiver's table."""
+_COLUMNS: Final = "| alert | condition | delay | severity |\n|---|---|---|---|"
 
 
 def _matches(matcher: str, labels: Mapping[str, str]) -> bool:
@@ -107,9 +108,17 @@ def page() -> str:
     """The text of the page."""
     groups = yaml.safe_load((ROOT / "deploy/prometheus/rules.yml").read_text())["groups"]
     route = yaml.safe_load((ROOT / "deploy/alertmanager/alertmanager.yml").read_text())["route"]
-    lists = {receiver: [heading] for receiver, heading in _SECTIONS.items()}
+    lists = {receiver: [heading, _COLUMNS] for receiver, heading in _SECTIONS.items()}
     for rule in (each for group in groups for each in group["rules"] if "alert" in each):
         name = rule["alert"]
         receiver = _receiver(route, {"alertname": name, **rule["labels"]})
-        lists[receiver].append(f"- [{name}](../runbooks/{name}.md)")
+        cells = (
+            f"[{name}](../runbooks/{name}.md)",
+            rule["annotations"]["condition"],
+            re.sub(
+                r"(\d+)m$", r"\1 min", re.sub(r"(\d+)([sh])", r"\1 \2", rule.get("for", "none"))
+            ),
+            rule["labels"]["severity"],
+        )
+        lists[receiver].append(f"| {' | '.join(cells)} |")
     return "\n".join([_HEAD, *("\n".join(lines) + "\n" for lines in lists.values())])

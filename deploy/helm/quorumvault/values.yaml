@@ -102,6 +102,7 @@ probe:
   enabled: false
   options: [] # further options of `probe`
   secret: quorumvault-probe # ca.pem, connection.json and probe.key
+  signInSecret: "" # scripts and secrets for --token-command, mounted at /etc/quorumvault/sign-in
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}

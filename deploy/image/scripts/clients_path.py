@@ -20,6 +20,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 CONNECTION = Path("/var/lib/quorumvault-probe/published.json")
+DEMO_SIGN_IN = "demo=python3 /usr/local/lib/quorumvault/demo_token.py"
 CLIENT_PORT = 8443
 CONNECT_S = 5
 
@@ -45,6 +46,9 @@ async def main(endpoints: list[dict[str, str]], project: str, *command: str) -> 
     for each in endpoints:
         host = f"{project}-node-{each['seat']}.{project}_{each['dc']}"
         await asyncio.start_server(partial(forward, host), "127.0.0.1", urlsplit(each["url"]).port)
+    # The Compose file cannot have this option, because it also runs the images of earlier releases.
+    if any(each.startswith("--listen") for each in command):
+        command += (f"--token-command={DEMO_SIGN_IN}",)
     process = await asyncio.create_subprocess_exec(*command, f"--connection={CONNECTION}")
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, process.terminate)
     return await process.wait()

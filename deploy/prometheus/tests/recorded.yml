@@ -1,4 +1,4 @@
-# What is recorded for alerts and dashboards: how many more nodes may fail, in four situations.
+# What is recorded for alerts and dashboards: how many more nodes may fail.
 rule_files: [../rules.yml]
 evaluation_interval: 1m
 tests:
@@ -86,3 +86,15 @@ tests:
       - expr: quorumvault:nodes_taking_part:count
         eval_time: 5m
         exp_samples: [{labels: 'quorumvault:nodes_taking_part:count', value: 0}]
+  - name: "a node's own result decides, and a node that invents series counts once"
+    interval: 1m
+    input_series:
+      - *part1
+      - *link1
+      - {series: 'quorumvault_usable{instance="node-1"}', values: "0x10"}
+      - {series: 'quorumvault_usable{instance="node-2"}', values: "1x10"}
+      - {series: 'quorumvault_usable{instance="node-2",copy="2"}', values: "1x10"}
+    promql_expr_test:
+      - expr: quorumvault:nodes_usable:count
+        eval_time: 5m
+        exp_samples: [{labels: 'quorumvault:nodes_usable:count', value: 1}]

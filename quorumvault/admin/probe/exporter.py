@@ -24,6 +24,7 @@ from cluster.transport.listening import NO_SUCH_ADDRESS, listen
 from node.monitoring.collectors import ScrapeCollector, duty_metrics
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault.admin.probe.rounds import KeyGone, ProbeStep
+from quorumvault.admin.probe.sign_in import COMMAND_S, ROUND_S, SignInStep
 from quorumvault.errors import VaultError
 from quorumvault_engines.inputs.values import join_address
 
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
     from quorumvault._protocol.nodes import Endpoint
     from quorumvault.admin.probe.rounds import Probe, ProbeResult
+    from quorumvault.admin.probe.sign_in import SignIn, SignInResult
     from quorumvault.connection import ConnectionFile
 
 BUCKETS_S: Final = (0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4)
@@ -80,6 +82,31 @@ class ProbeMetrics:
         Gauge(
             "quorumvault_probe_clock_seconds", "The probe's clock, as Unix time.", registry=registry
         ).set_function(time.time)
+        self._sign_ins = Counter(
+            "quorumvault_probe_sign_ins",
+            "Calls in which the vault accepted the token of the tenant's test account.",
+            ("tenant",),
+            registry=registry,
+        )
+        self._sign_in_failures = Gauge(
+            "quorumvault_probe_sign_in_failures",
+            "Rounds in a row in which the tenant's sign-in failed at this step.",
+            ("tenant", "step", "result"),
+            registry=registry,
+        )
+        self._streaks: dict[tuple[str, SignInStep], tuple[int, str]] = {}
+        """The failures in a row and the last failed check, by tenant and step."""
+
+    def add_sign_in(self, tenant: str, result: SignInResult) -> None:
+        """Record a tenant's round. A step that the round did not reach keeps its count."""
+        self._sign_ins.labels(tenant).inc(SignInStep.TOKEN in result.passed)
+        self._streaks |= {(tenant, step): (0, "") for step in result.passed}
+        if result.failed is not None:
+            count, _ = self._streaks.get((tenant, result.failed), (0, ""))
+            self._streaks[tenant, result.failed] = count + 1, result.check
+        self._sign_in_failures.clear()
+        for labels, (count, check) in self._streaks.items():
+            self._sign_in_failures.labels(*labels, check).set(count)
 
     def add(self, results: Sequence[ProbeResult]) -> None:
         """Record a round, and drop the series of nodes that were replaced."""
@@ -139,6 +166,26 @@ async def _listen(runner: web.BaseRunner, host: str, port: int) -> None:
         raise absent[0]
 
 
+def _sign_in_duty(
+    sign_in: SignIn, probe: Probe, metrics: ProbeMetrics, log: Callable[[str], None]
+) -> Duty:
+    """Each tenant has its own duty, so that a slow command delays nothing else."""
+    logged: SignInResult | None = None
+
+    async def run_round() -> float:
+        nonlocal logged
+        began = time.monotonic()
+        if (result := await sign_in.round(probe.connection, probe.timeout_s)) is not None:
+            metrics.add_sign_in(sign_in.tenant, result)
+            if result != logged:
+                log(f"tenant {sign_in.tenant}: {result.text}")
+                logged = result
+        return max(0.0, began + ROUND_S - time.monotonic())
+
+    limit_s = TURN_S + COMMAND_S + probe.timeout_s
+    return Duty("sign-in", run_round, limit_s=limit_s, subject=sign_in.tenant)
+
+
 async def export(
     probe: Probe,
     reread: Callable[[], ConnectionFile],
@@ -146,11 +193,13 @@ async def export(
     every_s: float,
     report: Callable[[Sequence[ProbeResult] | VaultError], None],
     log: Callable[[str], None],
+    sign_ins: Sequence[SignIn] = (),
 ) -> None:
     """Serve the metrics and run rounds until cancelled.
 
     `reread` loads the connection file before each round. `report` gets the results of each round,
-    or the error that prevented it. `log` gets a line if the rounds fail unexpectedly or hang.
+    or the error that prevented it. `log` gets a line if the rounds fail unexpectedly or hang,
+    and whenever the result of one of the `sign_ins` changes.
     """
     metrics = ProbeMetrics()
     metrics.endpoints = probe.connection.endpoints
@@ -172,7 +221,8 @@ async def export(
 
     supervisor = Supervisor(lambda text, _is_problem: log(text))
     metrics.registry.register(ScrapeCollector(lambda: duty_metrics(supervisor)))
-    duty = Duty("probe", run_round, limit_s=TURN_S + probe.longest_round_s)
+    duties = [Duty("probe", run_round, limit_s=TURN_S + probe.longest_round_s)]
+    duties += [_sign_in_duty(each, probe, metrics, log) for each in sign_ins]
     runner = web.ServerRunner(web.Server(metrics.serve, access_log=None))
     await runner.setup()
     try:
@@ -182,8 +232,10 @@ async def export(
             where = f"--listen {join_address(*address)}"
             text = f"{where}: {failure_reason(error)}; choose another address"
             raise InvalidInputError(text) from None
-        supervisor.start(duty)
+        for duty in duties:
+            supervisor.start(duty)
         await asyncio.Event().wait()
     finally:
-        await duty.stop()
+        for duty in duties:
+            await duty.stop()
         await runner.cleanup()

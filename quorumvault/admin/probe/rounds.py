@@ -174,7 +174,7 @@ class Probe:
         """Password and key of a registration whose last recovery succeeded."""
         self.connection = connection
         self.account = account
-        self._timeout_s = timeout_s
+        self.timeout_s = timeout_s
         self._may_exist = False
         """Whether the account may still have a record."""
         self._last_active: dict[object, RecordStatus] = {}
@@ -183,14 +183,14 @@ class Probe:
     @property
     def longest_round_s(self) -> float:
         """How long a round takes if every step at every node uses up its time limit."""
-        return len(self.connection.endpoints) * len(ProbeStep) * self._timeout_s
+        return len(self.connection.endpoints) * len(ProbeStep) * self.timeout_s
 
     def _vault(self, *endpoints: Endpoint, timeout_s: float | None = None) -> AsyncVault:
         return AsyncVault(
             **self.connection.arguments | {"endpoints": endpoints},
             token=lambda: self.connection.token(self.account),
             state_file=None,
-            timeout_s=timeout_s or self._timeout_s,
+            timeout_s=timeout_s or self.timeout_s,
             hazmat_identity_ksf=True,  # Skip Argon2id, so that only the vault is timed.
         )
 
@@ -288,7 +288,7 @@ class Probe:
             context = trusting(authority_of(self.connection.arguments))
         except InputError:  # The file is being replaced. If that lasts, the next round reports it.
             return []
-        return await address_check.try_each(context, f"{endpoint.url}/v1/vault", self._timeout_s)
+        return await address_check.try_each(context, f"{endpoint.url}/v1/vault", self.timeout_s)
 
     def _check_key(self, seen: list[RecordStatus | None], results: list[ProbeResult]) -> None:
         """Fail the result of each node that has lost the key. A later round stores a new one."""

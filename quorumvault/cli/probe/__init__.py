@@ -7,7 +7,7 @@ counted, a right one, and a deletion. It uses an account of its own, which it de
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -15,6 +15,9 @@ from quorumvault.admin.probe import ISSUER
 from quorumvault.cli.exits import Exit, failing
 from quorumvault.cli.options import Format, OutputLines, TenantConnection
 from quorumvault.cli.output import print_message
+
+if TYPE_CHECKING:
+    from quorumvault.admin.probe.sign_in import SignIn
 
 
 def probe(
@@ -53,6 +56,14 @@ def probe(
             metavar="HOST:PORT", help="Run until stopped, and serve /metrics at this address."
         ),
     ] = None,
+    token_command: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="TENANT=COMMAND",
+            help="With --listen, try this tenant's sign-in once a minute. The shell command prints "
+            "the token of a test account that has a key. Repeat the option for each tenant.",
+        ),
+    ] = None,
     output: OutputLines = Format.TABLE,
 ) -> None:
     """Test every node as a client would: register, guess wrong, guess right and delete.
@@ -72,6 +83,7 @@ def probe(
     if key is not None:
         read_private_key(key, "--key")  # so that an error names the option
     address = None if listen is None else parse_address(listen, "--listen", keep_dot=True)
+    sign_ins = _sign_ins(token_command or [], is_service=address is not None)
     with failing({VaultError: Exit.USAGE}):
         file = load_connection(connection, key, node)
     one = Probe(file, name, timeout, node, is_shared=account is not None)
@@ -87,6 +99,31 @@ def probe(
         every,
         ChangePrinter(),
         print_message,
+        sign_ins,
     )
     with unblocked_output():
         asyncio.run(one.run_until_signal(work, print_message))
+
+
+def _sign_ins(options: list[str], *, is_service: bool) -> list[SignIn]:
+    """Read --token-command. A command may contain a secret, so no error repeats it."""
+    from functools import partial
+
+    from quorumvault.admin.errors import InvalidInputError
+    from quorumvault.admin.probe.sign_in import COMMAND_S, SignIn
+    from quorumvault.cli.token_command import TokenCommand, fetch_token
+
+    if options and not is_service:
+        raise InvalidInputError("--token-command reports only through metrics; add --listen")
+    commands: dict[str, TokenCommand] = {}
+    for option in options:
+        tenant, _, text = option.partition("=")
+        if tenant.split() != [tenant] or not text.strip():
+            raise InvalidInputError(
+                "--token-command needs a tenant and a command; write TENANT=COMMAND, with the "
+                "tenant's name as in the nodes' metrics"
+            )
+        if tenant in commands:
+            raise InvalidInputError("--token-command names a tenant twice; give each one command")
+        commands[tenant] = TokenCommand.here(text)
+    return [SignIn(name, partial(fetch_token, each, COMMAND_S)) for name, each in commands.items()]

@@ -15,11 +15,37 @@ from tests.support import ROOT
 NODE = r'job="quorumvault",instance="node-\1:9090",node="\1",dc="dc-\1"'
 CASES = yaml.safe_load((ROOT / "tests/deploy/alert_cases.yml").read_text())
 """The test cases by alert and name. Each has its time series and its checks."""
+ABOUT_NO_VAULT = {"Watchdog", "MonitoringBlind", "NotificationsFailing", "RulesFailing"}
+"""The alerts about the monitoring itself."""
 
 
 def promtool_tests(rule):
     """The cases of an alerting rule, as the list `tests` of a test file."""
     return [_test(rule, name, case) for name, case in CASES[rule["alert"]].items()]
+
+
+def beside_another_vault(rule):
+    """The same cases for the vault "a", while the vault "b" has the alert's near miss."""
+    tests = promtool_tests(rule)
+    if rule["alert"] in ABOUT_NO_VAULT:
+        return tests
+    (harmless,) = (each["input_series"] for each in tests if each["name"] == "near miss")
+    neighbour = [_in_vault(each, "b") for each in harmless]
+    for test in tests:
+        own = [_in_vault(each, "a") for each in test["input_series"]]
+        test["input_series"] = own + neighbour
+        for check in test["alert_rule_test"]:
+            for alert in check["exp_alerts"]:
+                alert["exp_labels"]["vault"] = "a"
+    return tests
+
+
+def _in_vault(series, vault):
+    """The nodes of two vaults have the same ids and data centers, but other addresses."""
+    name, _, labels = series["series"].removesuffix("}").partition("{")
+    if vault == "b":
+        labels = labels.replace('instance="', 'instance="other-')
+    return series | {"series": f'{name}{{vault="{vault}",{labels}}}'}
 
 
 def _test(rule, name, case):

@@ -34,6 +34,12 @@ def window(duration: str, factor: int, longest_ms: int) -> str:
     return f"[{min(max(milliseconds(duration) // factor, WINDOW_MS), longest_ms)}ms]"
 
 
+def subquery(duration: str, step: str, factor: int, longest_ms: int) -> str:
+    """The step is at most the shortened window, so that the window always has a sample."""
+    length = window(duration, factor, longest_ms).strip("[]")
+    return f"[{length}:{min(milliseconds(step) // factor, milliseconds(length))}ms]"
+
+
 def rules(
     document: dict[str, Any], factor: int, longest_ms: int = LONGEST_WINDOW_MS
 ) -> dict[str, Any]:
@@ -46,6 +52,11 @@ def rules(
             rule["expr"] = re.sub(
                 rf"\[({DURATION})\]",
                 lambda found: window(found[1], factor, longest_ms),
+                rule["expr"],
+            )
+            rule["expr"] = re.sub(
+                rf"\[({DURATION}):({DURATION})\]",
+                lambda found: subquery(found[1], found[4], factor, longest_ms),
                 rule["expr"],
             )
             # `x - x offset 1m` is a window too.

@@ -153,6 +153,7 @@ class _Vault:
         values = self._counters[node]
         values["lockouts_total{}"] += self._unapplied.pop(node)
         values['records{state="exhausted"}'] = sum(self._losses)
+        values['records{state="active"}'] = self._users.accounts
         for tenant in tenants:
             values[f'tenant_keys{{tenant="{tenant}"}}'] = 1
             for name in (ACCEPTED, GUESSES, PROOFS, LAST_GUESSES, NOT_REGISTERED):

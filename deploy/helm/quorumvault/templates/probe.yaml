@@ -26,6 +26,9 @@ spec:
               - {key: ca.pem, path: ca.pem}
               - {key: probe.key, path: probe.key}
               - {key: connection.json, path: operator/connection.json}
+        {{- with .Values.probe.signInSecret }}
+        - {name: sign-in, secret: {secretName: {{ quote . }}, defaultMode: 0550}}
+        {{- end }}
       containers:
         - name: probe
           command: [tini, "--", quorumvault, probe, --connection, operator/connection.json, --key, probe.key]
@@ -39,6 +42,9 @@ spec:
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: probe, mountPath: /etc/quorumvault/vault, readOnly: true}
+            {{- if .Values.probe.signInSecret }}
+            - {name: sign-in, mountPath: /etc/quorumvault/sign-in, readOnly: true}
+            {{- end }}
 ---
 apiVersion: v1
 kind: Service

@@ -1,0 +1,111 @@
+"""The probe's token commands: bad commands, bad options, and answers that say nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import httpx
+import pytest
+from typer.testing import CliRunner
+
+from quorumvault.admin.probe.sign_in import SignIn, SignInStep
+from quorumvault.cli import app
+from quorumvault.cli.exits import Exit
+from quorumvault.cli.token_command import TokenCommand, fetch_token
+from quorumvault.conformance.wire import problem
+from quorumvault.connection import load
+from tests.support.sdk.served_vault import skip_pauses
+from tests.support.waiting import wait_until
+
+
+@pytest.fixture
+def connection(served, monkeypatch):
+    skip_pauses(monkeypatch)
+    monkeypatch.setenv("QUORUMVAULT_CONNECTION", str(served.connection_file()))
+    return load(Path(os.environ["QUORUMVAULT_CONNECTION"]))
+
+
+@pytest.mark.parametrize(
+    ("text", "limit_s", "cause"),
+    [
+        ("echo hidden; echo hidden >&2; exit 3", 60, "failed with exit code 3"),
+        ("echo hidden", 60, "printed something other than one JWT"),
+        ("yes hidden", 60, "printed over 64 KiB"),
+        ("true", 60, "printed nothing"),
+        ("echo hidden; sleep 600", 0.1, "did not end within 0.1 s"),
+    ],
+)
+def test_a_command_without_a_token_fails_and_its_output_is_shown_nowhere(
+    connection, capfd, text, limit_s, cause
+):
+    sign_in = SignIn("app", partial(fetch_token, TokenCommand.here(text), limit_s))
+    result = asyncio.run(sign_in.round(connection, 10))
+    assert result.failed is SignInStep.COMMAND
+    assert cause in result.text
+    assert "hidden" not in f"{result}{capfd.readouterr()}"
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "check"),
+    [
+        (503, "issuer-unavailable", "issuer-unavailable"),
+        (401, "token", "other"),
+        (503, "no-quorum", None),
+        (503, "hsm-unavailable", None),
+        (503, "draining", None),
+    ],
+)
+def test_only_an_unavailable_issuer_counts_as_a_refusal(served, connection, status, code, check):
+    served.vault.interfere = lambda call, answer: (
+        answer() if call.path == "/v1/vault" else problem(status, code)
+    )
+    result = asyncio.run(SignIn("app", lambda _: connection.token("test")).round(connection, 10))
+    assert (result and (result.failed, result.check)) == (check and (SignInStep.TOKEN, check))
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        (["--token-command=app=echo hidden"], "add --listen"),
+        (["--listen=127.0.0.1:1", "--token-command=echo hidden"], "write TENANT=COMMAND"),
+        (["--listen=127.0.0.1:1", "--token-command=curl -d hidden=1"], "write TENANT=COMMAND"),
+        (["--listen=127.0.0.1:1", *["--token-command=app=hidden"] * 2], "give each one command"),
+    ],
+)
+@pytest.mark.usefixtures("connection")
+def test_a_bad_option_is_refused_without_repeating_the_command(options, advice):
+    failure = CliRunner().invoke(app, ["probe", *options]).exception
+    assert failure.exit_code == Exit.USAGE
+    assert advice in str(failure)
+    assert "hidden" not in str(failure)
+
+
+@pytest.mark.slow
+def test_hanging_commands_delay_no_other_work_and_end_with_the_probe(connection, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    pids = tmp_path / "pids"
+    commands = [f"stuck-{n}=echo $$ >>{pids}; exec sleep 600" for n in range(40)]
+    commands.append(f"app=echo {connection.token('test')}")
+    argv = [sys.executable, "-m", "quorumvault.cli", "probe", "--listen", address]
+
+    def has_results():
+        with suppress(httpx.TransportError):
+            text = httpx.get(f"http://{address}/metrics", trust_env=False).text
+            assert "stuck" not in text, "the other work has waited for a command"
+            return 'sign_ins_total{tenant="app"} 1' in text and "probe_success{" in text
+
+    with subprocess.Popen([*argv, *(f"--token-command={each}" for each in commands)]) as running:
+        try:
+            wait_until(has_results, "the nodes and the other tenant are probed")
+            wait_until(lambda: len(pids.read_text().split()) == 40, "every command runs")
+        finally:
+            running.terminate()
+    assert not any(Path("/proc", pid).exists() for pid in pids.read_text().split())
