@@ -93,8 +93,8 @@ class Calls:
     def find(self, template: Template) -> list[Handle]:
         """Return the matching objects. A failed search starts over: it may have skipped some.
 
-        Always name a class. Without one, Yubico's library crashes if another process destroys an
-        object during the search.
+        Name a class, unless the device refuses it. Without one, Yubico's library crashes if another
+        process destroys an object during the search.
         """
         out, count = (c_ulong * _HANDLES_PER_CALL)(), c_ulong()
         arguments = (out, c_ulong(len(out)), byref(count))

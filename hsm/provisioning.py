@@ -8,6 +8,7 @@ never leaves it.
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from hsm.module import Module
     from hsm.settings import HsmSettings, Pin
 
+_log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 
 
@@ -201,12 +203,16 @@ def _creating(settings: HsmSettings, work: Callable[[OpenToken, Created], _T]) -
 
     try:
         return with_token(settings, run)
-    except HsmError as error:  # This is outside the module's thread, to cover a call that hangs.
+    except BaseException as error:  # Outside the module's thread, it covers a hang and Ctrl-C.
         if left := created.labels:
             step = "`quorumvault-local destroy` or `quorumvault hsm destroy` removes them"
             if yubihsm.MODEL in models and any(stamps.LABEL in label for label in left):
                 step += f"; {yubihsm.HIDDEN_OBJECTS}"
-            error.extend(f"The token may still have the objects {', '.join(left)}: {step}")
+            text = f"The token may still have the objects {', '.join(left)}: {step}"
+            if isinstance(error, HsmError):
+                error.extend(text)
+            else:
+                _log.warning("%s", text)
         raise
 
 
@@ -224,8 +230,8 @@ def _import(
     with created.undone_on_error(token):
         rehearsal.self_test(token, created)
         for name, key in keys.items():
-            created.add(name, partial(token.import_key, name, key, on_token=True))
-        created.add(NODE, partial(token.generate_key, NODE))
+            created.add(token, name, partial(token.import_key, name, key, on_token=True))
+        created.add(token, NODE, partial(token.generate_key, NODE))
         hmac_ms = measure_hmac_ms(token, token.calls.read_back(partial(open_keys, token, seat)))
         created.claim(stamps.LABEL)
         stamps.write(token, enrolment)

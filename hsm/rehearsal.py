@@ -1,7 +1,7 @@
 """Tries everything that a node needs of a token, before the keys of a seat are at hand.
 
-It holds as many throwaway keys as the node will have, and one stamp beside them. So it finds a
-device that is too full, and needs no more room than the node.
+It holds as many throwaway keys as the node will have, and replaces a stamp beside them. So it
+finds a device that is too full, and needs no more room than the node.
 """
 
 from __future__ import annotations
@@ -49,11 +49,12 @@ def rehearse(token: OpenToken, created: Created, *, imports: int, shards: int) -
             self_test(token, created)
             names = _make_keys(token, created, imports)
         with _advising(token, yubihsm.STAMP_RIGHTS):
-            begun = time.perf_counter()
             created.claim(STAMP)
             stamps.write(token, stamps.trial_data(shards), STAMP)
-            created.remove(token, STAMP)
+            begun = time.perf_counter()
+            stamps.write(token, stamps.trial_data(shards), STAMP)  # It needs room for two.
             stamp_ms = (time.perf_counter() - begun) * 1000
+            created.remove(token, STAMP)
         for name in names:
             created.remove(token, name)
     return stamp_ms
@@ -71,8 +72,8 @@ def _make_keys(token: OpenToken, created: Created, imports: int) -> list[str]:
     value = secrets.token_bytes(KEY_BYTES)
     *imported, generated = names = [f"{_KEY_PREFIX}{number}" for number in range(imports + 1)]
     for name in imported:
-        created.add(name, partial(token.import_key, name, value, on_token=True))
-    created.add(generated, partial(token.generate_key, generated))
+        created.add(token, name, partial(token.import_key, name, value, on_token=True))
+    created.add(token, generated, partial(token.generate_key, generated))
 
     def protected(name: str) -> Handle:
         key = token.find_key(name)

@@ -12,7 +12,7 @@ There are three locks, which are taken in this order:
 
 1. `flock` on the token directory, because 0.8.0 knows no other. Any program may hold that one, so
    we wait only DIRECTORY_WAIT_S for it.
-2. `flock` on each token's `token.lock`. It makes our processes take turns even without the first.
+2. `flock` on the token's `token.lock`. It makes our processes take turns even without the first.
 3. SoftHSM's own `fcntl` lock on the header, while we judge or mend it. Under this lock, the header
    is empty for a moment during a login of any program.
 """
@@ -69,7 +69,7 @@ def locked(module: Module, label: str) -> Iterator[bool]:
     with ExitStack() as undo:
         has_directory = root is not None and _lock_directory(module, root, undo)
         folders = sorted(softhsm_sync.token_folders(module.path))
-        turns = [_take_turn(module, folder, undo) for folder in folders]
+        turns = [_take_turn(module, folder, undo) for folder in folders if _may_be(folder, label)]
         if is_locked := has_directory or any(turns):
             with _as_away():
                 for folder in folders:
@@ -129,6 +129,13 @@ def _lock_directory(module: Module, root: Path, undo: ExitStack) -> bool:
         raise TimeoutError
 
     return _hold(module, root, poll, undo)
+
+
+def _may_be(folder: Path, label: str) -> bool:
+    """Whether this may be the token with that label. A header that is not whole has no label."""
+    with suppress(OSError):
+        return label_of_whole((folder / HEADER).read_bytes()) in (label, None)
+    return True
 
 
 def _take_turn(module: Module, folder: Path, undo: ExitStack) -> bool:

@@ -184,13 +184,15 @@ class OpenToken:
         return found + self.calls.find({**_TOKEN_KEYS, **private, **named})
 
     def _find_data(self, template: Template) -> list[Handle]:
-        """A device that calls the class of data objects invalid cannot hold one."""
+        """A device may call this class invalid. That does not prove that it has no such object."""
         try:
             return self.calls.find(template)
         except HsmRefused as refusal:
             if refusal.code != ATTRIBUTE_VALUE_INVALID:
                 raise
-            return []
+        any_class = dict(template)
+        del any_class[Attribute.CLASS]
+        return [one for one in self.calls.find(any_class) if not self.is_key(one)]
 
     def _has_label(self, handle: Handle, label: str | None) -> bool:
         """Whether an object still exists, and has this label or, for None, any."""

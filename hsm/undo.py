@@ -24,6 +24,8 @@ class Created:
     def __init__(self) -> None:
         self._handles: dict[str, Handle | None] = {}
         """None stands for all objects of that name."""
+        self._earlier: set[Handle] = set()
+        """Objects that had one of these names before this command used it."""
         self._left: list[str] = []
 
     @property
@@ -36,8 +38,9 @@ class Created:
         """Count every object of this name, because even a call that fails may create one."""
         self._handles[name] = None
 
-    def add(self, name: str, create: Callable[[], Handle]) -> Handle:
-        """Create one object. If that works, no other object of this name is ever removed."""
+    def add(self, token: OpenToken, name: str, create: Callable[[], Handle]) -> Handle:
+        """Create one object. An object of this name that is there already is never removed."""
+        self._earlier.update(token.private_objects(name))
         self.claim(name)
         handle = self._handles[name] = create()
         return handle
@@ -46,9 +49,9 @@ class Created:
         """Try to destroy each object of this name, and then raise the first HsmError."""
         known, failures = self._handles[name], []
         try:
-            handles = token.private_objects(name) if known is None else [known]
+            handles = {*token.private_objects(name)} - self._earlier if known is None else {known}
         except HsmError as error:
-            handles, failures = [], [error]
+            handles, failures = set(), [error]
         for handle in handles:
             try:
                 token.destroy(handle)
@@ -65,7 +68,7 @@ class Created:
         """Remove all objects if the block fails, in the order of their creation."""
         try:
             yield
-        except HsmError:
+        except Exception:
             for name in list(self._handles):
                 with suppress(HsmError):
                     self.remove(token, name)

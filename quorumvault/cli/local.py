@@ -337,6 +337,8 @@ def destroy(context: typer.Context) -> None:
     if local_node.is_running(config):
         raise Failure("the node is running: stop it first", Exit.USAGE)
     options = _token_options(config)
+    if any(each.startswith("--token-label") for each in context.args):
+        options.append("--token-serial=")  # The configured number is that of the node's own token.
     with suppress(ClusterFileError):  # The file may have been lost with the node's disk.
         load(config.cluster_file)
         options += [f"--cluster-file={config.cluster_file}", f"--node={config.node_id}"]

@@ -328,6 +328,14 @@ def test_every_search_names_a_class_and_finds_stamps_of_both_forms(softhsm, blan
     assert (hsm.destroy(settings), vendor["searches_without_class"]) == (11, 0)
 
 
+def test_a_refused_search_for_data_objects_hides_no_stamp(softhsm, blank):
+    """The profile of CloudHSM calls the class of data objects invalid."""
+    settings = replace(blank("plain"), stamp_storage="data-object")
+    softhsm.provision(settings, enrolment=b"first")
+    refusing = replace(blank("cloudhsm"), token_label=settings.token_label, pin=settings.pin)
+    assert softhsm.on_token(refusing, stamps.read) == b"first"
+
+
 def test_a_device_that_truncates_ids_keeps_its_old_stamp(softhsm, blank, monkeypatch):
     monkeypatch.setattr(calls, "STUCK_S", 0.02)
     settings = blank("short-ids")

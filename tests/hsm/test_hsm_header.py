@@ -180,6 +180,14 @@ def test_a_directory_that_stays_locked_gives_a_warning_and_the_repair_goes_on(
     assert f"another process has locked {softhsm.tokens} for 0.01 s" in caplog.messages[0]
 
 
+def test_a_lock_on_another_seats_token_delays_no_login(softhsm, token):
+    softhsm.blank()
+    others = [x for x in softhsm.tokens.glob("*/token.lock") if x.parent != token.header.parent]
+    with ThreadPoolExecutor() as pool, others[0].open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert pool.submit(token.stamp).result(timeout=20) == ENROLMENT
+
+
 def lose_the_copy(token):
     token.copy.unlink()
     token.header.write_bytes(b"")

@@ -67,16 +67,16 @@ def test_each_missing_right_is_named_before_the_words(softhsm, blank, yubihsm, m
     assert hsm.destroy(settings) == 10
 
 
-def test_a_device_needs_room_only_for_the_nodes_keys_and_one_stamp(softhsm, blank, yubihsm):
+def test_a_device_needs_room_only_for_the_nodes_keys_and_two_stamps(softhsm, blank, yubihsm):
     settings = blank("yubihsm")
-    needed = len(yubihsm.objects) + 9 + 2  # A key of a stamp counts twice.
-    for yubihsm.room in (1, needed - 3, needed - 2, needed - 1):
+    needed = len(yubihsm.objects) + 9 + 4  # A key of a stamp counts twice.
+    for yubihsm.room in (1, *range(needed - 5, needed)):
         with pytest.raises(errors.DeviceFull, match="the HSM is full"):
             softhsm.provision(settings, words=never_asked)
         assert yubihsm.labels() == []
     yubihsm.room = needed
     softhsm.provision(settings)
-    assert len(yubihsm.objects) == needed
+    softhsm.on_token(settings, partial(stamps.write, data=b"the first one of the node"))
 
 
 @pytest.mark.parametrize(
@@ -133,6 +133,35 @@ def test_a_failure_removes_no_key_of_a_command_that_runs_beside_it(softhsm, monk
     with pytest.raises(errors.KeyAmbiguous):
         softhsm.provision(settings)
     assert hsm.destroy(settings) == 1
+
+
+@pytest.mark.parametrize("error", [errors.DeviceFull("a test"), OSError("a test")])
+def test_a_failed_import_removes_our_keys_but_not_another_of_its_name(softhsm, monkeypatch, error):
+    settings, import_key = softhsm.blank(), OpenToken.import_key
+    first, *_, last = held_names(2, 5, 3)
+
+    def import_beside_another_command(token, name, *arguments, **options):
+        if name == last:
+            raise error
+        if name == first:
+            import_key(token, last, bytes(64), on_token=True)
+        return import_key(token, name, *arguments, **options)
+
+    monkeypatch.setattr(OpenToken, "import_key", import_beside_another_command)
+    with pytest.raises(type(error)):
+        softhsm.provision(settings)
+    assert labels_on(softhsm, settings) == {f"quorumvault/{last}"}
+
+
+def test_the_keys_of_an_interrupted_command_are_named(softhsm, monkeypatch, caplog):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    settings = softhsm.blank()
+    monkeypatch.setattr("hsm.provisioning.measure_hmac_ms", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        softhsm.provision(settings)
+    assert labels_in(caplog.text) == labels_on(softhsm, settings) > SEAT_LABELS
 
 
 def test_an_import_that_fails_after_it_took_effect_is_undone(softhsm, blank, vendor):

@@ -99,7 +99,7 @@ async def story(tmp_path):
 
 @pytest.mark.parametrize(
     ("set_up", "doctor_runs"),
-    [(on_yubihsm, 3), (on_kryoptic, 3), pytest.param(on_yubihsm, 50, marks=pytest.mark.search)],
+    [(on_yubihsm, 50), (on_kryoptic, 3)],
 )
 async def test_a_node_lives_its_whole_life_on_the_library(devices, story, set_up, doctor_runs):
     cluster, node = story.cluster, story.node
