@@ -1,7 +1,7 @@
 """Whether the vault can count on a node when another one fails (pure).
 
 `cluster status` judges each node's report by this rule, and each node exports its own result as
-`quorumvault_usable`, which the alerts read. So the status and the alerts cannot disagree.
+`quorumvault_usable`, which the alerts read.
 """
 
 from __future__ import annotations

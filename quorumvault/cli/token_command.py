@@ -104,6 +104,9 @@ def _run(command: TokenCommand, timeout_s: float, stop: Event | None) -> bytes:
             with contextlib.suppress(OSError):
                 (os.kill if attended else os.killpg)(process.pid, signal.SIGKILL)
             raise
+    if stop is not None:  # A service runs it again and again, so its children would pile up.
+        with contextlib.suppress(OSError):
+            os.killpg(process.pid, signal.SIGKILL)
     if process.returncode == _NOT_FOUND:
         raise _failed("names a program that was not found")
     if process.returncode < 0:

@@ -21,6 +21,7 @@ from quorumvault.cli.exits import Exit
 from quorumvault.cli.token_command import TokenCommand, fetch_token
 from quorumvault.conformance.wire import problem
 from quorumvault.connection import load
+from quorumvault.local.workers import has_ended
 from tests.support.sdk.served_vault import skip_pauses
 from tests.support.waiting import wait_until
 
@@ -68,6 +69,24 @@ def test_only_an_unavailable_issuer_counts_as_a_refusal(served, connection, stat
     )
     result = asyncio.run(SignIn("app", lambda _: connection.token("test")).round(connection, 10))
     assert (result and (result.failed, result.check)) == (check and (SignInStep.TOKEN, check))
+
+
+def test_a_cached_token_keeps_showing_that_the_issuer_is_unavailable(served, connection):
+    served.vault.interfere = lambda call, answer: (
+        answer() if call.path == "/v1/vault" else problem(503, "issuer-unavailable")
+    )
+    token = connection.token("test")
+    sign_in = SignIn("app", lambda _: token)
+    failed = [asyncio.run(sign_in.round(connection, 10)).failed for _ in range(3)]
+    assert failed == [SignInStep.TOKEN] * 3
+
+
+@pytest.mark.parametrize("ending", ["exit 1", "echo rubbish", "echo $TOKEN"])
+def test_a_command_leaves_no_child_behind(connection, tmp_path, monkeypatch, ending):
+    monkeypatch.setenv("TOKEN", connection.token("test"))
+    command = TokenCommand.here(f"sleep 600 & echo $! >{tmp_path}/pid; {ending}")
+    asyncio.run(SignIn("app", partial(fetch_token, command, 60)).round(connection, 10))
+    wait_until(lambda: has_ended(int((tmp_path / "pid").read_text())), "the child has ended", 10)
 
 
 @pytest.mark.parametrize(

@@ -102,7 +102,9 @@ class SignIn:
         except VaultError as error:
             if not (check := _failed_check(error)):
                 return None  # the probe's other rounds report an outage of the vault
-            self._refused, self._reusable_s = self._token, (0.0, 0.0)
+            self._reusable_s = (0.0, 0.0)
+            if isinstance(error, Denied):  # Without the issuer's key, no node has judged the token.
+                self._refused = self._token
             text = f"a fresh token is refused (failed check: {check})"
             return SignInResult(SignInStep.TOKEN, check, text) if is_fresh else None
         if status.state != "active":
