@@ -9,6 +9,7 @@ never leaves it.
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -16,12 +17,13 @@ from hsm import rehearsal, slots, softhsm_header, stamps, yubihsm
 from hsm.ceremony import join_seat_key
 from hsm.errors import (
     AlreadyProvisioned,
+    HsmAway,
     HsmError,
     KeyMismatch,
     PackageBroken,
     TokenExists,
 )
-from hsm.key_names import IDENTITY, NODE
+from hsm.key_names import IDENTITY, LABEL_PREFIX, NODE
 from hsm.login import token_missing
 from hsm.module import get_module
 from hsm.package import open_package, read_header
@@ -118,7 +120,12 @@ def provision(
 
     def rehearse(token: OpenToken, created: Created) -> float:
         _require_unprovisioned(token)
-        return rehearsal.rehearse(token, created, imports=len(wanted.names), shards=shards)
+        try:
+            return rehearsal.rehearse(token, created, imports=len(wanted.names), shards=shards)
+        except HsmError:
+            with suppress(HsmAway):
+                _require_unprovisioned(token)  # Another command may have disturbed this one.
+            raise
 
     def import_keys(token: OpenToken, created: Created) -> float:
         return _import(token, created, keys, wanted, enrolment)
@@ -206,6 +213,8 @@ def _creating(settings: HsmSettings, work: Callable[[OpenToken, Created], _T]) -
     except BaseException as error:  # Outside the module's thread, it covers a hang and Ctrl-C.
         if left := created.labels:
             step = "`quorumvault-local destroy` or `quorumvault hsm destroy` removes them"
+            if all(rehearsal.is_throwaway(each.removeprefix(LABEL_PREFIX)) for each in left):
+                step = "the next run of this command removes them"
             if yubihsm.MODEL in models and any(stamps.LABEL in label for label in left):
                 step += f"; {yubihsm.HIDDEN_OBJECTS}"
             text = f"The token may still have the objects {', '.join(left)}: {step}"

@@ -7,6 +7,7 @@ or HsmRefused: the token counts as unavailable until it is opened again.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final
 
@@ -26,7 +27,7 @@ from hsm.errors import (
 )
 from hsm.key_names import LABEL_PREFIX
 from hsm.login import log_in
-from hsm.return_codes import ATTRIBUTE_VALUE_INVALID, CHECK_POLICY
+from hsm.return_codes import CHECK_POLICY
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -184,12 +185,9 @@ class OpenToken:
         return found + self.calls.find({**_TOKEN_KEYS, **private, **named})
 
     def _find_data(self, template: Template) -> list[Handle]:
-        """A device may call this class invalid. That does not prove that it has no such object."""
-        try:
+        """A device may refuse this class, which does not prove that it has no such object."""
+        with suppress(HsmRefused):
             return self.calls.find(template)
-        except HsmRefused as refusal:
-            if refusal.code != ATTRIBUTE_VALUE_INVALID:
-                raise
         any_class = dict(template)
         del any_class[Attribute.CLASS]
         return [one for one in self.calls.find(any_class) if not self.is_key(one)]

@@ -121,6 +121,24 @@ def test_the_keys_of_a_command_that_came_first_stay(softhsm):
     assert hsm.destroy(settings) == 10
 
 
+def test_a_rehearsal_that_another_command_has_disturbed_says_so(softhsm, monkeypatch):
+    def lose_the_race(token, *_, **__):
+        token.import_key("identity", bytes(64), on_token=True)
+        raise errors.KeyAmbiguous("rehearsal/0", token.label)
+
+    monkeypatch.setattr("hsm.rehearsal.rehearse", lose_the_race)
+    with pytest.raises(errors.AlreadyProvisioned):
+        softhsm.provision(softhsm.blank(), words=never_asked)
+
+
+def test_throwaway_objects_are_no_reason_to_destroy_a_token(softhsm, blank, vendor):
+    settings = blank("plain")
+    vendor.fail("C_DestroyObject", WRITE_PROTECTED, ALWAYS)
+    with pytest.raises(errors.HsmRefused, match="the next run of this command removes") as caught:
+        softhsm.provision(settings, words=never_asked)
+    assert "hsm destroy" not in str(caught.value)
+
+
 def test_a_failure_removes_no_key_of_a_command_that_runs_beside_it(softhsm, monkeypatch):
     settings, generate = softhsm.blank(), OpenToken.generate_key
 
