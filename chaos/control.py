@@ -100,9 +100,7 @@ class Control:
                 logs = await asyncio.to_thread(lambda: commands.driver.logs)
                 return Answer("done", f"the logs of {len(logs)} nodes are up to date")
             case "reuse":
-                if not commands.is_reusable:
-                    raise FaultRefusedError("a fault has changed this vault for good")
-                return Answer("done", "healing undoes all faults so far")
+                return Answer("done", "yes" if commands.is_reusable else "no")
             case "load":
                 report = await commands.load(until_asked)
                 return Answer("broken" if report.violations else "done", report.text, report)

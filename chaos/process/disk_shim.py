@@ -10,6 +10,7 @@ import mmap
 import shutil
 import struct
 import subprocess
+import zlib
 from pathlib import Path
 from typing import Final, Literal
 
@@ -18,6 +19,7 @@ Call = Literal["write", "sync"]
 
 FOREVER: Final = 0xFFFF_FFFF
 SOURCE: Final = Path(__file__).with_name("disk_shim.c")
+HEADER: Final = SOURCE.with_name("node_library.h")
 _RULE: Final = struct.Struct("<IIII")
 """error, left, delay_us, hits; must match `struct rule` in disk_shim.c."""
 _AT: Final[dict[Call, int]] = {"write": 0, "sync": _RULE.size}
@@ -37,7 +39,8 @@ def build(folder: Path, source: Path = SOURCE) -> Path:
     Raises:
         DiskShimError: there is no C compiler, or it failed.
     """
-    library = folder / f"{source.stem}.so"
+    # The folder of a kept demo may have the library of an earlier release.
+    library = folder / f"{source.stem}-{zlib.crc32(source.read_bytes() + HEADER.read_bytes()):x}.so"
     if library.exists():
         return library
     compiler = shutil.which("cc") or shutil.which("gcc")

@@ -424,7 +424,8 @@ class ProcessDriver:
             case f.ClockJump() | f.ClockDrift() | f.ClockStrobe():
                 return await self._to_clock(fault)
             case f.HsmGone() | f.HsmBack():
-                return self._to_token(fault)
+                async with in_turn(self._turns[fault.node]):  # A power cut unmounts the token.
+                    return self._to_token(fault)
             case f.Drain() | f.Undrain() | f.Transfer():
                 return await self._operator.do(fault)
             case f.RestartLoop(node):
@@ -542,10 +543,10 @@ class ProcessDriver:
 
     def _to_token(self, fault: f.HsmGone | f.HsmBack) -> str:
         if isinstance(fault, f.HsmGone):
-            tokens = self.cluster.nodes[fault.node].token_dir
+            tokens = self._member(fault, fault.node).token_dir
             tokens.rename(tokens.with_name("tokens-away"))
         else:
-            self._hsm_back(fault.node)
+            self._hsm_back(self._member(fault, fault.node).id)
         self.faults.add(fault)
         return f"token directory {'removed' if isinstance(fault, f.HsmGone) else 'restored'}"
 

@@ -88,10 +88,9 @@ def _session_vault_of(request: pytest.FixtureRequest) -> RunningVault | None:
 
 def _is_reusable(vault: LocalVault) -> bool:
     try:
-        _demo_control.ask(vault.connection_file, "reuse")
-    except DemoError:
-        return False
-    return True
+        return _demo_control.ask(vault.connection_file, "reuse") == "yes"
+    except DemoError as error:  # The program of release 0.8.0 refuses this question.
+        return error.outcome == "refused" and not vault.played
 
 
 @pytest.fixture

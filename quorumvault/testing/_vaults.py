@@ -18,11 +18,12 @@ from quorumvault.testing._breakable import BreakableVault
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from quorumvault._demo_control import Outcome
+
 COMMAND_VARIABLE: Final = "QUORUMVAULT_COMMAND"
 COMPOSE_VARIABLE: Final = "QUORUMVAULT_COMPOSE"
 _UNTIL_STDIN_CLOSES: Final = 'echo "$QUORUMVAULT_CONNECTION"; exec cat'
 """So the demo also ends, and cleans up, if the test's process is killed."""
-_EXIT_REFUSED: Final = 2
 
 
 class LocalVault(BreakableVault):
@@ -58,14 +59,16 @@ class LocalVault(BreakableVault):
             "exec": _UNTIL_STDIN_CLOSES,
         }
         words = ["demo", "--witness", *(f"--{k}={v}" for k, v in options.items())]
-        self._program, path = _start(words, "the demo did not start")
+        self._program, path = _start(words, "the demo did not start", "failed")
         super().__init__(path)
 
     def close(self) -> None:
         """Close all clients, stop the nodes, and delete their files."""
         with self._program:
             super().close()
-        shutil.rmtree(self.connection_file.parent, ignore_errors=True)  # if the demo was killed
+        folder = self.connection_file.parent
+        if folder.name.startswith("quorumvault-demo-"):  # A killed demo has not deleted it.
+            shutil.rmtree(folder, ignore_errors=True)
 
 
 class ComposeVault(BreakableVault):
@@ -90,7 +93,7 @@ class ComposeVault(BreakableVault):
                 "refused",
             )
         words = ["chaos", "attach", "--", os.fspath(folder)]
-        self._program, line = _start(words, "the Compose stack cannot be used")
+        self._program, line = _start(words, "the Compose stack cannot be used", "refused")
         self.project, _, path = line.partition(" ")
         self._is_open = True
         super().__init__(path)
@@ -111,7 +114,7 @@ class ComposeVault(BreakableVault):
         return super().logs
 
 
-def _start(words: Sequence[str], failure: str) -> tuple[ExitStack, str]:
+def _start(words: Sequence[str], failure: str, outcome: Outcome) -> tuple[ExitStack, str]:
     """Start the program. Returns what ends it, and the line that it prints when it is ready."""
     with ExitStack() as undo:
         said = undo.enter_context(tempfile.TemporaryFile())
@@ -126,10 +129,10 @@ def _start(words: Sequence[str], failure: str) -> tuple[ExitStack, str]:
         undo.callback(program.terminate)  # A forked child of the test may keep stdin open.
         line = program.stdout.readline().strip() if program.stdout else b""
         if not line:
-            was_refused = program.wait() == _EXIT_REFUSED
+            program.wait()
             said.seek(0)
             text = f"{failure}:\n{said.read().decode(errors='replace')}"
-            raise DemoError(text, "refused" if was_refused else "failed")
+            raise DemoError(text, outcome)
         return undo.pop_all(), os.fsdecode(line)
 
 

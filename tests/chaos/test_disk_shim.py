@@ -88,6 +88,11 @@ def test_files_elsewhere_are_left_alone(writer: Writer) -> None:
     assert [writer.does("write", 1), writer.does("write", 0)] == ["ok", str(errno.EIO)]
 
 
+def test_the_library_of_an_earlier_release_is_not_used(tmp_path) -> None:
+    (tmp_path / "disk_shim.so").write_text("of release 0.8.0")
+    assert build(tmp_path).read_bytes().startswith(b"\x7fELF")
+
+
 def test_a_slow_sync_is_delayed_and_succeeds(writer: Writer) -> None:
     writer.shim.set("sync", delay_s=0.2)
     began = time.monotonic()

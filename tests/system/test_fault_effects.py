@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -18,6 +19,7 @@ from quorumvault.testing import DemoError, LocalVault
 from tests.support.sdk.served_vault import skip_argon2
 from tests.support.system import fault_effects as effects
 from tests.support.system.fault_effects import liveness, repeating, until, until_heard
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.gate]
 
@@ -105,6 +107,16 @@ class TestFaultsTogether:
                 assert error.value.outcome == "refused"
             finally:
                 stray.kill()
+
+    def test_a_token_comes_back_during_a_power_cut(self, vault):
+        vault.inject("hsm-gone", 1)
+        with ThreadPoolExecutor(1) as pool:
+            cut = pool.submit(vault.power_cut, 1)
+            wait_until(lambda: effects.entry(vault, 1)["pid"] is None, every_s=0.005)
+            vault.inject("hsm-back", 1)
+            cut.result()
+        vault.start(1)
+        until(lambda: effects.status(vault, 1).hsm.healthy, "it has its token")
 
     def test_a_replacement_leaves_a_partition_in_force(self, vault):
         vault.partition([1])

@@ -213,6 +213,16 @@ def test_the_nodes_end_with_a_killed_demo_beside_a_package_named_chaos(tmp_path,
     assert not folder.exists()
 
 
+@pytest.mark.gate
+def test_closing_spares_a_vault_that_the_program_keeps(tmp_path, monkeypatch):
+    wrapper = tmp_path / "wrapper"
+    wrapper.write_text(f'#!/bin/sh\nexec {sys.prefix}/bin/quorumvault "$@" --root {tmp_path}/kept')
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("QUORUMVAULT_COMMAND", str(wrapper))
+    LocalVault(shards=1).close()
+    assert (tmp_path / "kept/cluster/cluster.json").exists()
+
+
 def test_a_demo_that_cannot_start_says_why():
     with pytest.raises(DemoError, match="--faults partition: there is no simulated WAN"):
         LocalVault(wan="none", faults=["partition"])
