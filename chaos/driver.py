@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec import Struct
 
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from chaos.faults import Fault, Need, Schedule
     from cluster.membership.cluster_file import ClusterFile
 
+NOT_RESUMED: Final = "the node is down, and stays down until it is started"
+
 
 class FaultRefusedError(Exception):
     """The driver does not support the fault; the message says why."""
@@ -33,6 +35,13 @@ class DriverError(Exception):
 
 class NotDoneError(DriverError):
     """Another fault has prevented this one: its node is down, or has not obeyed an operator."""
+
+
+class NodePausedError(NotDoneError):
+    """A node was to be started, but it is paused."""
+
+    def __init__(self, node: int) -> None:
+        super().__init__(f"node {node} is paused, so it does not answer: use 'resume {node}'")
 
 
 class Death(Struct, frozen=True):

@@ -504,11 +504,13 @@ class Undrain(Kind, tag="undrain", frozen=True):
 
 
 class Transfer(Kind, tag="transfer", frozen=True):
-    """Ask the leader of a shard, as an operator, to hand it over to the node. It may refuse."""
+    """Ask the leader of a shard, as an operator, to hand it over to the node. It may refuse.
+
+    The shard is taken modulo the number of shards.
+    """
 
     node: NodeId
     shard: int
-    """The shard, modulo the number of shards."""
 
     lasts = Lasts.WHILE_PLAYED
 

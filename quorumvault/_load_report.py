@@ -13,7 +13,7 @@ class FaultReport(Struct, frozen=True):
     began_s: float
     """The seconds from the start of the load until it took effect; 0 if it was already in force."""
     lasted_s: float
-    """How long it was in force during the load."""
+    """How long it was in force during the load. A killed node counts until it answers again."""
     calls: int
     """The calls that met it. Such a call went to a node that the fault affects, and the fault was
     in force for the whole call, or for half a second of it."""

@@ -22,7 +22,13 @@ from chaos import faults as f
 from chaos.docker.driver import POLL_S, START_S, ContainerDriver
 from chaos.docker.network import why_no_cut
 from chaos.docker.running_stack import RunningStack, project_of, require_docker
-from chaos.driver import DriverError, FaultRefusedError, refuse_unless_supported, unsupported
+from chaos.driver import (
+    DriverError,
+    FaultRefusedError,
+    NodePausedError,
+    refuse_unless_supported,
+    unsupported,
+)
 from cluster.types import NodeId
 from node.monitoring.verdict import Silent
 from quorumvault.admin.client import AdminClient
@@ -80,6 +86,7 @@ async def attached(folder: Path, environment: Mapping[str, str]) -> AsyncIterato
 class ComposeDriver(ContainerDriver):
     """See `chaos.driver.CommandedDriver`. It neither creates nor removes anything of the stack."""
 
+    name = "compose"
     excuse_for_signals = "a Docker command"
     witnesses = None
 
@@ -168,6 +175,8 @@ class ComposeDriver(ContainerDriver):
 
     async def until_listening(self, node: int) -> None:
         """See `chaos.driver.CommandedDriver.until_listening`."""
+        if (await self.stack.inspect(node)).state.paused:
+            raise NodePausedError(node)
         url = self.stack.ready_url(node).replace("/readyz", "/livez")
         deadline = time.monotonic() + START_S
         async with aiohttp.ClientSession() as session:

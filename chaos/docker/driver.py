@@ -26,6 +26,7 @@ from chaos.docker.containers import PROJECT_LABEL, SEATS
 from chaos.docker.network import ContainerNetwork, why_no_cut
 from chaos.docker.stack import CHAOS_PLACE, Place, Stack
 from chaos.driver import (
+    NOT_RESUMED,
     Death,
     DriverError,
     FaultRefusedError,
@@ -266,7 +267,8 @@ class ContainerDriver:
                 return await self._freeze(node)
             case f.Resume(node):
                 await self._thaw(node)
-                return "it runs again"
+                is_running = (await self._stack.inspect(node)).state.running
+                return "it runs again" if is_running else NOT_RESUMED
             case f.Unplug(node):
                 if self._stack.is_plugged(await self._stack.inspect(node)):
                     await self._stack.unplug(node)
@@ -291,7 +293,8 @@ class ContainerDriver:
         if isinstance(fault, f.Cut):
             return "blocked"
         cut, dropped = len(self._network.applied), self._network.dropped - before
-        return f"{cut} directions cut, {dropped} packets were dropped"
+        earlier = f", and the earlier cuts had dropped {dropped} packets" if dropped else ""
+        return f"{cut} directions cut{earlier}"
 
     async def _restart(self, node: int) -> None:
         await self._kill(node)

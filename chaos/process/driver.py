@@ -25,9 +25,11 @@ from typing import TYPE_CHECKING, Final
 from chaos import faults as f
 from chaos.active_faults import ActiveFaults
 from chaos.driver import (
+    NOT_RESUMED,
     Death,
     DriverError,
     FaultRefusedError,
+    NodePausedError,
     NotDoneError,
     in_turn,
     refuse_unless_supported,
@@ -228,6 +230,8 @@ class ProcessDriver:
 
     async def until_listening(self, node: int) -> None:
         """See `chaos.driver.CommandedDriver.until_listening`."""
+        if self.cluster.nodes[node].is_paused:
+            raise NodePausedError(node)
         await self.cluster.until_listening(node)
 
     async def notice_changes(self) -> None:
@@ -461,7 +465,7 @@ class ProcessDriver:
                 seen = "SIGSTOP"
             case f.Resume():
                 self.cluster.resume(node.id)
-                seen = "SIGCONT"
+                seen = "SIGCONT" if node.running else NOT_RESUMED
             case f.DiskFails():
                 return await self._disk_fails(fault)
         self.faults.add(fault)

@@ -15,10 +15,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import psutil
+import pytest
 
 from node.monitoring.status_report import StatusReport
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.errors import AdminError
+from quorumvault.testing import DemoError
 from tests.support.deploy.compose_stack import docker
 from tests.support.waiting import wait_until
 
@@ -122,6 +124,7 @@ def a_killed_node_stays_dead_until_it_is_started(vault):
     first, second, *_ = vault.nodes
     before = incarnation(vault, first)
     vault.kill(first, second)
+    assert "stays down" in vault.inject("resume", second)
     vault.start(first)
     assert (liveness(vault, first), liveness(vault, second)) == ("alive", "dead")
     until(lambda: incarnation(vault, first) > before, "it is a new process")
@@ -152,6 +155,8 @@ def a_paused_node_keeps_its_port_and_gives_no_answer(vault):
     before = incarnation(vault, node)
     vault.pause(node)
     assert liveness(vault, node) == "silent"
+    with pytest.raises(DemoError, match=f"is paused.*resume {node}"):
+        vault.start(node)
     vault.resume(node)
     until(lambda: incarnation(vault, node) == before, "the same process answers")
 
