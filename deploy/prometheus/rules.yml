@@ -972,7 +972,7 @@ groups:
             or sum by (vault) (rate(quorumvault_requests_total{code="token"}[5m])))
       # Either the probe's token fails, or failures have replaced the calls of a busy tenant. Anybody
       # can send bad tokens, so they count only while calls do not pass. An outage soon makes the tenant
-      # look quiet, so the clause with ALERTS keeps the page while the failures go on.
+      # look quiet, so the clause with ALERTS keeps the page while failures outnumber calls 400 to 1.
       - alert: TokensRefused
         expr: |-
           label_replace(max by (vault, tenant, result) (quorumvault_probe_sign_in_failures{step="token"} >= 3), "source", "probe", "", "")
@@ -980,11 +980,14 @@ groups:
             max by (vault, tenant, result) (
               step:quorumvault_requests_failed:increase10m{step="token"}
                 > ignoring (result) group_left step:quorumvault_calls_passed:busy10m / 4
+              unless on (vault, tenant)
+                step:quorumvault_calls_passed:increase10m{step="token"} >= 1 + step:quorumvault_calls_passed:median1h / 50
               or on (vault, tenant) (
                 max_over_time(ALERTS{alertname="TokensRefused",alertstate="firing",source="users"}[5m])
-                and on (vault, tenant) max_over_time(step:quorumvault_requests_failed:increase10m{step="token"}[20m])))
-            unless on (vault, tenant)
-              step:quorumvault_calls_passed:increase10m{step="token"} >= 1 + step:quorumvault_calls_passed:median1h / 50,
+                and on (vault, tenant) max_over_time(step:quorumvault_requests_failed:increase10m{step="token"}[20m])
+                unless on (vault, tenant)
+                  step:quorumvault_calls_passed:increase10m{step="token"} >= on (vault, tenant)
+                    clamp_min(max by (vault, tenant) (max_over_time(step:quorumvault_requests_failed:increase10m{step="token"}[20m])) / 400, 1))),
             "source", "users", "", "")
         for: 30s
         labels:
@@ -1006,11 +1009,14 @@ groups:
             max by (vault, tenant) (
               step:quorumvault_requests_failed:increase10m{step="key"}
                 > ignoring (result) group_left step:quorumvault_calls_passed:busy10m / 4
+              unless on (vault, tenant)
+                step:quorumvault_calls_passed:increase10m{step="key"} >= 1 + step:quorumvault_calls_passed:median1h / 50
               or on (vault, tenant) (
                 max_over_time(ALERTS{alertname="AccountsNotFound",alertstate="firing",source="users"}[5m])
-                and on (vault, tenant) max_over_time(step:quorumvault_requests_failed:increase10m{step="key"}[20m])))
-            unless on (vault, tenant)
-              step:quorumvault_calls_passed:increase10m{step="key"} >= 1 + step:quorumvault_calls_passed:median1h / 50,
+                and on (vault, tenant) max_over_time(step:quorumvault_requests_failed:increase10m{step="key"}[20m])
+                unless on (vault, tenant)
+                  step:quorumvault_calls_passed:increase10m{step="key"} >= on (vault, tenant)
+                    clamp_min(max by (vault, tenant) (max_over_time(step:quorumvault_requests_failed:increase10m{step="key"}[20m])) / 400, 1))),
             "source", "users", "", "")
         for: 30s
         labels:

@@ -178,7 +178,7 @@ def _node_line(
             place.node, place.seat, place.dc, reachable=False, ready=False, state="no answer",
             label="no answer", detail=answer.reason, leads=leads, lag=None, heard_ms=heard_ms,
             hsm="unknown", state_hash="unknown", problem=answer.reason,
-            running=links.is_running(place.node),
+            running=links.is_running(place.node), votes=links.is_running(place.node),
         )  # fmt: skip
     state, detail = _state(answer, links)
     label = _cause(answer) if state == "not ready" else state
@@ -202,6 +202,7 @@ def _node_line(
         state_hash=answer.hash_agreement,
         problem=", ".join([*failed, *answer.alarms]),
         running=True,
+        votes=state != "cut off" and Fitness.of(answer).is_sound,
     )
 
 

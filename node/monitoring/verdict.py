@@ -84,6 +84,8 @@ class NodeLine:
     """Names of the failed checks, and the alarms; or why the node does not answer."""
     running: bool = field(default=False, kw_only=True)
     """It answers, or a majority of the answering nodes hears it."""
+    votes: bool = field(default=False, kw_only=True)
+    """The quorum can count on it. A running node that does not answer is assumed to vote."""
 
     @property
     def name(self) -> str:
@@ -211,7 +213,7 @@ def restart_advice(nodes: Sequence[NodeLine]) -> list[str]:
     silent = unseen(nodes)
     refused = [each.node for each in nodes if each.node in silent and "certificate" in each.detail]
     hanging = ranges(node for node in silent if node not in refused)
-    voting = sum(each.running and each.state != "cut off" and each.hsm != "away" for each in nodes)
+    voting = sum(each.votes for each in nodes)
     advice = []
     if refused:
         advice.append(

@@ -781,8 +781,9 @@ TokensRefused:
     quorumvault_tenant_tokens_total{$2,tenant="app",result="kid"}: "0+900x90"
     at 30m: []
   one call in 300 still succeeds:
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x30 9001+1x60"
-    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 300+300x60"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="accepted"}: "0+300x30 9001+1x180"
+    quorumvault_tenant_tokens_total{$1,tenant="app",result="kid"}: "0x30 300+300x180"
+    at 200m: ['{source="users",tenant="app",result="kid"}']
     at 41m: ['{source="users",tenant="app",result="kid"}']
     at 55m: ['{source="users",tenant="app",result="kid"}']
   Prometheus begins without data in a silent night, with one stuck phone and an unknown issuer:

@@ -688,6 +688,16 @@ def test_a_restart_is_forbidden_only_where_it_does_harm(silent, reason, down, ad
     assert not text.endswith("…")
 
 
+@pytest.mark.parametrize(
+    "change", [{"room": "full"}, {"leaving": True}, {"hash_agreement": "differs"}]
+)
+def test_a_node_that_cannot_vote_does_not_make_a_restart_safe(change):
+    dead(5)(told := f.five())
+    told[4] = f.changed(told[4], **change)
+    found = judge(f.PLACES, hidden(told, 1))
+    assert "do not restart node 1 yet" in " ".join(found.why)
+
+
 def test_a_lone_node_does_not_show_that_the_vault_works():
     found = judge(f.PLACES, hidden(f.five(), 1, 2, 3, 4))
     assert found.headline == "no-quorum: the vault is down, or cannot be reached from here"

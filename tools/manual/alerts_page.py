@@ -72,7 +72,8 @@ number, and more failed requests than a quarter of the hour's highest typical nu
 | usual number | The accounts that forgetful users lose: 2 % of the tenant's logins. In 15 \
 minutes it is at most 30, plus one for every 100,000 keys in the vault |
 
-A page for a busy tenant ends when calls succeed again, or when none has failed for half an hour. \
+A page for a busy tenant ends when a call succeeds, and one for every 400 failed requests. \
+It also ends when no request has failed for half an hour. \
 It does not return after a gap of over five
 minutes in Prometheus's data, unless the tenant still counts as busy.
 
