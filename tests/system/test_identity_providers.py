@@ -132,6 +132,7 @@ def test_the_manuals_token_command_signs_in_at_a_real_issuer(vault, tmp_path, mo
         scopes = "--scope=openid", "--scope=vault:restore"
         provider.command("set", "client", provider.app, *grants, *scopes)
         tenancy = Tenancy(vault, provider, "Canaille")
+        tenancy.table += "max_lifetime_s = 864000\n"  # Canaille's access tokens last ten days.
         tenancy.configure()
         tenancy.call(provider.sign_in(**AS_ADVISED), "register", PASSWORD)
         provider.command(
