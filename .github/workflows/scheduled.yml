@@ -22,8 +22,8 @@ jobs:
           - sites
           - clients
           - compose
-          - debian
           - compose-chaos
+          - debian
           - compose-upgrade
           - nodes
           - kubernetes

@@ -202,7 +202,7 @@ def test_a_node_reports_the_end_of_an_intermediate_that_expires_first(directory,
     )
     key = load_pem_private_key(external.root.private_key_pem.bytes(), None)
     pair = dataclasses.replace(tls, chain=(own, builder.sign(key, hashes.SHA256())))
-    (metric,) = certificate_metrics(SimpleNamespace(pair=pair, public=None), None)
+    metric, _starts = certificate_metrics(SimpleNamespace(pair=pair, public=None), None)
     assert {each.labels["certificate"]: each.value for each in metric.samples}[
         "node"
     ] == ends.timestamp()

@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.gate, pytest.mark.timeout(5400)]
 
 (README,) = [each for each in blocks("README.md")["Break it"] if "docker compose" in each]
 UP, DRILL, KILL, SAVE_REPORT = README.splitlines()
-BREAK, LOSE = blocks("docs/operate/containers.md")["Break it"]
+_, BREAK, LOSE = blocks("docs/operate/containers.md")["Break it"]
 SITE, CREATE = blocks("docs/operate/site.md"), blocks("docs/operate/create.md")
 
 

@@ -80,7 +80,7 @@ async def hsm_in_a_command(device):
 async def busy_hsm(device):
     thread, busy = pkcs11_thread.Pkcs11Thread("test"), in_thread(device)
     module = SimpleNamespace(thread=thread, run=lambda *_: min(BUSY) if busy.is_alive() else OK)
-    Calls(module, 1).random(1)
+    Calls(module, 1, "").random(1)
 
 
 async def duty(device):
