@@ -16,12 +16,12 @@ from typing import ClassVar, Final, get_args
 
 from msgspec import Struct
 
+from cluster.fatal import EXIT_FATAL
 from cluster.types import NodeId
+from node.exits import EXIT_CONFLICT, EXIT_UNEXPECTED
 
 MAX_AWAY: Final = 2
 """The vault promises service with this many nodes away."""
-EXIT_UNEXPECTED, EXIT_CONFLICT, EXIT_FATAL = 1, 8, 70
-"""The exit codes of a node; see docs/reference/exit-codes.md."""
 HANGING_SYNC_MS: Final = 15_000
 """A node exits if a batch takes 30 s, and a batch may have two syncs."""
 

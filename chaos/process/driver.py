@@ -36,11 +36,12 @@ from chaos.driver import (
     tag,
     unsupported,
 )
-from chaos.faults import EXIT_FATAL, Lasts, Need
+from chaos.faults import Lasts, Need
 from chaos.operator_faults import Operator
 from chaos.process import equipment, replacement, slow_lookup
 from chaos.process.clock import ahead_s
 from chaos.process.disk_shim import DiskShimError
+from cluster.fatal import EXIT_FATAL
 from node.hardening import end_with_parent
 from node.monitoring.client_checks import CLIENT_CHECKS
 from node.monitoring.verdict import Silent
