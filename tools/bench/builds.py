@@ -63,6 +63,10 @@ class Build:
                 " and give that folder"
             )
         shutil.copy(_engines.__file__, theirs.parent)
+        # Its nodes name their commit, as those of a package do.
+        argv = ["git", "get-tar-commit-id"]
+        commit = subprocess.run(argv, input=archive.stdout[:1024], capture_output=True, check=True)
+        theirs.with_name("COMMIT").write_bytes(commit.stdout)
         return cls(source=folder)
 
     def environment(self) -> dict[str, str]:

@@ -16,10 +16,10 @@ from pathlib import Path
 import psutil
 
 from cluster.duties import ALARM
-from quorumvault._constants import VERSION
+from tests.support.releases import COMMITS
 
 LOOK_S = 0.25
-_STARTED = r'version (?P<version>[\d.]+)\b.*"event":"started"'
+_STARTED = r'version (?P<build>\S+) .*"event":"started"'
 _FAILED = rf'(?P<failure>{ALARM}.* failed[ :].*?)",'
 _LINE = re.compile(f'"text":"(?:{_STARTED}|{_FAILED})'.encode())
 
@@ -28,8 +28,9 @@ _LINE = re.compile(f'"text":"(?:{_STARTED}|{_FAILED})'.encode())
 class _Log:
     inode: int
     offset: int = 0
-    version: str = VERSION
-    """The release that has started last. The bugs of earlier releases do not count."""
+    is_released: bool = False
+    """Whether an earlier release has started last, whose bugs do not count. Its commit shows that.
+    Its version does not, because tests run its source with the engine of this checkout."""
 
 
 class FailedDuties:
@@ -72,9 +73,10 @@ class FailedDuties:
             lines = file.read().rpartition(b"\n")[0]
         log.offset += len(lines)
         for match in _LINE.finditer(lines):
-            if match["version"]:
-                log.version = match["version"].decode()
-            elif log.version == VERSION:
+            if match["build"]:
+                commit = match["build"].decode().partition("+")[2]
+                log.is_released = commit.startswith(tuple(COMMITS.values()))
+            elif not log.is_released:
                 self._found.append(f"{path}: {match['failure'].decode()}")
 
 
