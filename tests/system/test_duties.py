@@ -157,7 +157,8 @@ def service(vault, folder, *words):
 def test_each_duty_of_the_probe_shows_and_continues(vault, tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = f"127.0.0.1:{free.getsockname()[1]}"
-    with service(vault, tmp_path, "probe", "--listen", address, "--timeout", "2") as log:
+    options = ("--listen", address, "--timeout", "2", "--token-command", "idp=false")
+    with service(vault, tmp_path, "probe", *options) as log:
         url = f"http://{address}"
         assert set(metric(url, "duty_failing")) == documented_duties("probe")
         for name, fault in itertools.product(documented_duties("probe"), SAID):

@@ -24,12 +24,16 @@ def fault(duty):
 
 
 def start_duty(supervisor, duty):
-    wait, turn, limit_s, work = duty.wait, duty.turn, duty.limit_s, None
+    wait, turn, limit_s = duty.wait, duty.turn, duty.limit_s
+    work = pause_s = None
 
     async def real_work():
+        """It includes the pause before it, so that a fault need not wait for the end of that."""
+        nonlocal pause_s
+        await asyncio.sleep(pause_s or 0)
         if wait is not None:
             await wait()
-        return await turn()
+        pause_s = await turn()
 
     async def until_fault_or_end():
         nonlocal work
@@ -45,10 +49,9 @@ def start_duty(supervisor, duty):
             raise MemoryError("a secret")
         while fault(duty):  # noqa: ASYNC110 - another process removes the file
             await asyncio.sleep(LOOK_S)
-        if work is None or not work.done():
-            return None
-        ended, work = work, None
-        return ended.result()
+        if work is not None and work.done():
+            ended, work = work, None
+            ended.result()
 
     duty.wait, duty.turn = until_fault_or_end, faulty_turn
     _start_duty(supervisor, duty).task.add_done_callback(lambda _: work and work.cancel())
