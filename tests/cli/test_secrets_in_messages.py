@@ -202,6 +202,8 @@ def test_a_secret_in_place_of_its_file_is_not_repeated(served, created_vault, mo
         "--module": SOFTHSM,
         "--token-label": "vault",
         "--pin-file": "pin",
+        "--out": "new",
+        "--shares-dir": "new-words",
     }
     read = set()
     for words in COMMANDS:
