@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorumvault.admin.restore.reading import shard_reader
-from quorumvault.storage.errors import StorageDenied, StorageUnreachable
+from quorumvault.storage.errors import NotThere, StorageDenied, StorageUnreachable
 
 SHARDS = 4
 MANIFEST = SimpleNamespace(summary=SimpleNamespace(shards=[SimpleNamespace(size=1)] * SHARDS))
@@ -30,14 +30,15 @@ class Server:
         if is_first:
             self.first.wait()
         if not is_admitted:
-            raise self.error("503 Service Unavailable")
+            raise self.error("too many connections")
         self.room.release()
         return shard
 
 
+@pytest.mark.parametrize("error", [StorageUnreachable, StorageDenied])
 @pytest.mark.parametrize("room", range(1, SHARDS + 1))
-def test_only_the_downloads_beyond_a_servers_limit_are_repeated(room):
-    server = Server(room, together=SHARDS)
+def test_only_the_downloads_beyond_a_servers_limit_are_repeated(room, error):
+    server = Server(room, together=SHARDS, error=error)
     pairs_of = shard_reader(server, b"", BACKUPS, at_once=SHARDS)
     with ThreadPoolExecutor(SHARDS) as threads:
         assert list(threads.map(pairs_of, range(SHARDS))) == list(range(SHARDS))
@@ -46,7 +47,12 @@ def test_only_the_downloads_beyond_a_servers_limit_are_repeated(room):
 
 @pytest.mark.parametrize(
     ("at_once", "error", "requests"),
-    [(1, StorageUnreachable, 1), (2, StorageUnreachable, 2), (2, StorageDenied, 1)],
+    [
+        (1, StorageUnreachable, 1),
+        (2, StorageUnreachable, 2),
+        (2, StorageDenied, 2),
+        (2, NotThere, 1),
+    ],
 )
 def test_a_failure_that_other_downloads_cannot_explain_is_raised(at_once, error, requests):
     server = Server(room=0, together=1, error=error)

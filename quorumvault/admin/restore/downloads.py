@@ -1,7 +1,8 @@
 """Limits how many shards a restore downloads at the same time.
 
-A server may admit only a few connections, and its refusal looks like an outage. So a download that
-fails beside others is repeated alone, and all later downloads run alone too.
+A server may admit only a few connections, and its refusal looks like an outage or like wrong
+credentials. So a download that fails beside others is repeated alone, and all later downloads run
+alone too.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, TypeVar
 
-from quorumvault.storage.errors import StorageUnreachable
+from quorumvault.storage.errors import StorageDenied, StorageUnreachable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -34,7 +35,7 @@ class Downloads:
                 is_alone = self._limit == 1
             try:
                 return download()
-            except StorageUnreachable:
+            except (StorageUnreachable, StorageDenied):
                 if is_alone:
                     raise
                 with self._changed:
