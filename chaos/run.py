@@ -46,7 +46,7 @@ WAIT_FOR_NODES_S: Final = 180.0
 """How long a fault waits for nodes that start or are being replaced."""
 MAX_LATE_S: Final = 1.0
 SERVED_S: Final = 90.0
-"""How long every client may take for two operations after healing; one may wait for a lock."""
+"""How long every client may take for two operations after healing, without waits for a lock."""
 LEAST_LIMIT: Final = 6
 """The phones keep spare guesses, so a vault must allow this many."""
 NO_WITNESS: Final = (
@@ -135,6 +135,7 @@ class Run:
             prefix=plan.account_prefix,
             faults=driver.faults,
             waits_for_locks=plan.waits_for_locks,
+            grace_s=plan.grace_s,
         )
 
     @classmethod

@@ -56,6 +56,7 @@ class Crowd:
         prefix: of all account names.
         faults: the driver's faults, which tell whether a quorum is left.
         waits_for_locks: whether a phone that has no guesses left waits until it is locked.
+        grace_s: of the vault.
     """
 
     def __init__(
@@ -69,6 +70,7 @@ class Crowd:
         prefix: str = "",
         faults: ActiveFaults | None = None,
         waits_for_locks: bool = True,
+        grace_s: float = 0.0,
     ) -> None:
         self._file = connection_file
         self._count = count
@@ -78,6 +80,7 @@ class Crowd:
         self._prefix = prefix
         self._faults = faults or ActiveFaults()
         self._waits_for_locks = waits_for_locks
+        self._grace_s = grace_s
         self.history = OperationHistory()
         self.phones: list[Phone] = []
         self.records: dict[str, bytes] = {}
@@ -133,6 +136,8 @@ class Crowd:
                 random.Random(f"{self._seed} phone {number}"),  # noqa: S311 - a seed reproduces
                 f"{self._prefix}phone-{number}",
                 waits_for_lock=self._waits_for_locks,
+                grace_s=self._grace_s,
+                calm_since=self._calm_since,
             )
             for number in range(self._count)
         ]
@@ -144,6 +149,10 @@ class Crowd:
         self._phone_tasks = [asyncio.create_task(self._go_on(phone)) for phone in self.phones]
         self._newcomer_tasks = [asyncio.create_task(self._register_newcomers())]
         self.use_nodes(self._vault.urls)
+
+    def _calm_since(self) -> float:
+        changes_ns = (each.ended_ns or each.began_ns for each in self._faults.injected)
+        return max(changes_ns, default=0) / 1e9
 
     async def _register_newcomers(self) -> None:
         draws = random.Random(f"{self._seed} newcomers")  # noqa: S311 - a seed reproduces
@@ -223,21 +232,25 @@ class Crowd:
     async def everybody(self, timeout_s: float, least: int = 0) -> None:
         """Wait until each running phone has finished two more operations, and `least` in all.
 
+        A phone's time starts again after each wait for its lock, which has a limit of its own.
+
         Raises:
             TimeoutError: names the phones that have not.
         """
         target = {phone.account: max(phone.done + 2, least) for phone in self.phones}
-        deadline = time.monotonic() + timeout_s
+        since = dict.fromkeys(target, time.monotonic())
         while True:
             waiting = [
-                phone.account
+                phone
                 for phone, task in zip(self.phones, self._phone_tasks, strict=True)
                 if not task.done() and phone.done < target[phone.account]
             ]
             if not waiting:
                 return
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"{', '.join(waiting)} not served within {timeout_s:g} s")
+            now = time.monotonic()
+            since |= {phone.account: now for phone in waiting if phone.is_in_grace}
+            if late := [each.account for each in waiting if now - since[each.account] > timeout_s]:
+                raise TimeoutError(f"{', '.join(late)} not served within {timeout_s:g} s")
             await asyncio.sleep(0.1)
 
     async def stop(self) -> None:

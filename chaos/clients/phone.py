@@ -16,7 +16,7 @@ from chaos.clients.client import Client, Guess, OutOfPatienceError, RefusedError
 from cluster.types import EPOCH_SPAN
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from chaos.history import Op, Reply
 
@@ -26,7 +26,7 @@ open.
 """
 MAJORITY: Final = 3
 LOCK_PATIENCE_S: Final = 120.0
-"""How long a lock may take after the grace; every new leader starts the grace again."""
+"""How long a lock may take after the grace has ended."""
 LOCK_POLL_S: Final = 0.5
 SHUN_S: Final = 10.0
 """After a request timed out, its node is used less for this long."""
@@ -45,6 +45,12 @@ class Phone(Client):
 
     waits_for_lock: bool = True
     """Otherwise it registers again as soon as its guesses have run out."""
+    grace_s: float = 0.0
+    calm_since: Callable[[], float] = float
+    """The monotonic time at which a fault last began or ended. A fault can pause the grace, and
+    every new leader starts it again."""
+    is_in_grace: bool = field(init=False, default=False)
+    """Whether it is waiting for its lock."""
     shut_era: int | None = field(init=False, default=None)
     """The era in which the guesses ran out, until the next registration."""
     done: int = field(init=False, default=0)
@@ -214,13 +220,15 @@ class Phone(Client):
             await self._may_go_on("prove", reply, began)
 
     async def _until_locked(self) -> None:
-        began = time.monotonic()
+        began, limit_s = time.monotonic(), self.grace_s + LOCK_PATIENCE_S
+        self.is_in_grace = True
         while (await self.observe())["state"] != "locked":
-            if self.vault.overdue(began, LOCK_PATIENCE_S):
+            if self.vault.overdue(max(began, self.calm_since()), limit_s):
                 raise OutOfPatienceError(
-                    f"{self.account} is not locked {LOCK_PATIENCE_S:g} s after its last guess"
+                    f"{self.account} is not locked {limit_s:g} s after its last guess"
                 )
             await asyncio.sleep(LOCK_POLL_S)
+        self.is_in_grace = False
 
     async def observe(self, node: int | None = None) -> Mapping[str, Any]:
         """Read the record; a full one must be exhausted, then locked."""

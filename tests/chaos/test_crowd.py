@@ -6,6 +6,7 @@ import socket
 import time
 import uuid
 from contextlib import nullcontext
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -15,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from chaos.clients.client import PATIENCE_S, Client, Endpoints, OutOfPatienceError
 from chaos.clients.crowd import Crowd
+from chaos.clients.phone import LOCK_PATIENCE_S, Phone
 from quorumvault_engines.inputs.keys import private_pem
 
 KEY = private_pem(Ed25519PrivateKey.generate()).decode()
@@ -44,3 +46,57 @@ async def test_a_phone_gives_up_only_if_a_quorum_was_running(tmp_path, down, out
         refusal = await phone.send(5, "observe", "GET", "/v1/record")
         with outcome:
             await phone._may_go_on("observe", refusal, began)
+
+
+class Waiting(Phone):
+    """A phone whose polls for its lock take 10 s each on a clock of the test."""
+
+    now = locked_at = 0.0
+
+    async def observe(self):
+        self.now += 10
+        await asyncio.sleep(0)
+        return {"state": "locked" if self.now >= self.locked_at else "exhausted"}
+
+
+@pytest.fixture
+def phone(tmp_path, monkeypatch):
+    vault = Endpoints("vault", uuid.uuid4(), 10, {}, "app", "EdDSA", KEY, None)
+    made = Waiting(vault, 0, None, random.Random(0), "phone")
+    for module in ("client", "crowd", "phone"):
+        clock = SimpleNamespace(monotonic=lambda: made.now)
+        monkeypatch.setattr(f"chaos.clients.{module}.time", clock)
+    monkeypatch.setattr("chaos.clients.phone.LOCK_POLL_S", 0)
+    return made
+
+
+@pytest.mark.parametrize("grace_s", [5, 61, 600])
+@pytest.mark.parametrize("fault_at", [0, 100])
+@pytest.mark.parametrize(
+    ("late_s", "outcome"),
+    [(0, nullcontext()), (LOCK_PATIENCE_S + 20, pytest.raises(OutOfPatienceError))],
+)
+async def test_a_lock_is_due_one_grace_after_the_last_guess_or_fault(
+    phone, grace_s, fault_at, late_s, outcome
+):
+    phone.grace_s, phone.locked_at = grace_s, fault_at + grace_s + late_s
+    phone.calm_since = lambda: fault_at if phone.now >= fault_at else 0
+    with outcome:
+        await phone._until_locked()
+
+
+@pytest.mark.parametrize(
+    ("is_in_grace", "outcome"), [(True, nullcontext()), (False, pytest.raises(TimeoutError))]
+)
+async def test_only_a_wait_for_a_lock_excuses_a_phone_that_is_not_served(
+    tmp_path, phone, is_in_grace, outcome
+):
+    crowd = Crowd(tmp_path, count=0, seed=0, shards=1, limit=10)
+    crowd.phones, crowd._phone_tasks = [phone], [asyncio.Future()]
+    served = asyncio.create_task(crowd.everybody(90))
+    await asyncio.sleep(0)
+    phone.is_in_grace, phone.now = is_in_grace, 122
+    await asyncio.wait([served], timeout=0.25)  # It looks again after 0.1 s.
+    phone.done = 2
+    with outcome:
+        await served
