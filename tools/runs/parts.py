@@ -59,6 +59,7 @@ def _pages(folder: str, names: str) -> tuple[str, ...]:
 
 # The longest parts come first, so that no long part runs alone at the end.
 _GATE_TESTS = {
+    "nodes": ("tests/system tests/console", "the long tests of real nodes, and the console"),
     "engines": (
         "tests/deploy/test_engines.py",
         "a build from source and the manual's commands, on a current Docker and on Docker 20.10",
@@ -88,7 +89,6 @@ _GATE_TESTS = {
         "five machines with systemd: the manual's tasks, and an upgrade",
     ),
     "compose-upgrade": ("tests/deploy/test_compose_upgrade.py", "an upgrade with 'make roll'"),
-    "nodes": ("tests/system tests/console", "the long tests of real nodes, and the console"),
     "kubernetes": (
         "tests/deploy/test_kubernetes.py",
         "five sites under a real kubelet: the manual's tasks, and an upgrade",
