@@ -232,13 +232,14 @@ class Crowd:
     async def everybody(self, timeout_s: float, least: int = 0) -> None:
         """Wait until each running phone has finished two more operations, and `least` in all.
 
-        A phone's time starts again after each wait for its lock, which has a limit of its own.
+        A phone's time starts again whenever the vault tells it to wait for its lock. That wait has
+        a limit of its own.
 
         Raises:
             TimeoutError: names the phones that have not.
         """
         target = {phone.account: max(phone.done + 2, least) for phone in self.phones}
-        since = dict.fromkeys(target, time.monotonic())
+        began = time.monotonic()
         while True:
             waiting = [
                 phone
@@ -247,9 +248,9 @@ class Crowd:
             ]
             if not waiting:
                 return
-            now = time.monotonic()
-            since |= {phone.account: now for phone in waiting if phone.is_in_grace}
-            if late := [each.account for each in waiting if now - since[each.account] > timeout_s]:
+            due = time.monotonic() - timeout_s
+            late = [each.account for each in waiting if max(began, each.seen_in_grace_at) < due]
+            if late:
                 raise TimeoutError(f"{', '.join(late)} not served within {timeout_s:g} s")
             await asyncio.sleep(0.1)
 

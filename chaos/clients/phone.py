@@ -47,10 +47,10 @@ class Phone(Client):
     """Otherwise it registers again as soon as its guesses have run out."""
     grace_s: float = 0.0
     calm_since: Callable[[], float] = float
-    """The monotonic time at which a fault last began or ended. A fault can pause the grace, and
-    every new leader starts it again."""
-    is_in_grace: bool = field(init=False, default=False)
-    """Whether it is waiting for its lock."""
+    """The monotonic time at which a fault last began or ended. A fault can pause the grace, or
+    make it start again."""
+    seen_in_grace_at: float = field(init=False, default=0.0)
+    """The monotonic time at which the vault last told it to go on waiting for its lock."""
     shut_era: int | None = field(init=False, default=None)
     """The era in which the guesses ran out, until the next registration."""
     done: int = field(init=False, default=0)
@@ -221,14 +221,13 @@ class Phone(Client):
 
     async def _until_locked(self) -> None:
         began, limit_s = time.monotonic(), self.grace_s + LOCK_PATIENCE_S
-        self.is_in_grace = True
         while (await self.observe())["state"] != "locked":
+            self.seen_in_grace_at = time.monotonic()
             if self.vault.overdue(max(began, self.calm_since()), limit_s):
                 raise OutOfPatienceError(
-                    f"{self.account} is not locked {limit_s:g} s after its last guess"
+                    f"{self.account} is not locked {limit_s:g} s after its last guess or fault"
                 )
             await asyncio.sleep(LOCK_POLL_S)
-        self.is_in_grace = False
 
     async def observe(self, node: int | None = None) -> Mapping[str, Any]:
         """Read the record; a full one must be exhausted, then locked."""

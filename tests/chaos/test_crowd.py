@@ -1,6 +1,7 @@
 """When a phone that gets no service counts as a violation."""
 
 import asyncio
+import math
 import random
 import socket
 import time
@@ -14,12 +15,15 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from chaos.active_faults import Injected
 from chaos.clients.client import PATIENCE_S, Client, Endpoints, OutOfPatienceError
 from chaos.clients.crowd import Crowd
 from chaos.clients.phone import LOCK_PATIENCE_S, Phone
+from chaos.faults import Kill
 from quorumvault_engines.inputs.keys import private_pem
 
 KEY = private_pem(Ed25519PrivateKey.generate()).decode()
+NEXT_TURN = asyncio.sleep
 
 
 async def no_quorum(_request):
@@ -52,51 +56,58 @@ class Waiting(Phone):
     """A phone whose polls for its lock take 10 s each on a clock of the test."""
 
     now = locked_at = 0.0
+    silent_from = math.inf
 
     async def observe(self):
-        self.now += 10
-        await asyncio.sleep(0)
-        return {"state": "locked" if self.now >= self.locked_at else "exhausted"}
+        while True:
+            self.now += 10
+            await NEXT_TURN(0)
+            if self.now < self.silent_from:
+                return {"state": "locked" if self.now >= self.locked_at else "exhausted"}
 
 
 @pytest.fixture
-def phone(tmp_path, monkeypatch):
+def phone(monkeypatch):
     vault = Endpoints("vault", uuid.uuid4(), 10, {}, "app", "EdDSA", KEY, None)
     made = Waiting(vault, 0, None, random.Random(0), "phone")
     for module in ("client", "crowd", "phone"):
         clock = SimpleNamespace(monotonic=lambda: made.now)
         monkeypatch.setattr(f"chaos.clients.{module}.time", clock)
-    monkeypatch.setattr("chaos.clients.phone.LOCK_POLL_S", 0)
+    monkeypatch.setattr(asyncio, "sleep", lambda _: NEXT_TURN(0))
     return made
 
 
 @pytest.mark.parametrize("grace_s", [5, 61, 600])
 @pytest.mark.parametrize("fault_at", [0, 100])
-@pytest.mark.parametrize(
-    ("late_s", "outcome"),
-    [(0, nullcontext()), (LOCK_PATIENCE_S + 20, pytest.raises(OutOfPatienceError))],
-)
+@pytest.mark.parametrize("is_late", [False, True])
 async def test_a_lock_is_due_one_grace_after_the_last_guess_or_fault(
-    phone, grace_s, fault_at, late_s, outcome
+    tmp_path, phone, grace_s, fault_at, is_late
 ):
-    phone.grace_s, phone.locked_at = grace_s, fault_at + grace_s + late_s
-    phone.calm_since = lambda: fault_at if phone.now >= fault_at else 0
-    with outcome:
+    faults = SimpleNamespace(injected=[Injected(Kill(1), began_ns=0, ended_ns=fault_at * 10**9)])
+    crowd = Crowd(tmp_path, count=0, seed=0, shards=1, limit=10, faults=faults)
+    phone.grace_s, phone.calm_since = grace_s, crowd._calm_since
+    phone.locked_at = fault_at + grace_s + (LOCK_PATIENCE_S + 20 if is_late else 0)
+    with pytest.raises(OutOfPatienceError) if is_late else nullcontext():
         await phone._until_locked()
 
 
-@pytest.mark.parametrize(
-    ("is_in_grace", "outcome"), [(True, nullcontext()), (False, pytest.raises(TimeoutError))]
-)
-async def test_only_a_wait_for_a_lock_excuses_a_phone_that_is_not_served(
-    tmp_path, phone, is_in_grace, outcome
+@pytest.mark.parametrize("silent_from", [math.inf, 0, 30, 100])
+async def test_a_wait_for_a_lock_excuses_a_phone_only_while_the_vault_answers(
+    tmp_path, phone, silent_from
 ):
+    async def two_locks():
+        for _ in range(2):
+            phone.locked_at = phone.now + phone.grace_s
+            await phone._until_locked()
+            phone.done += 1
+
+    phone.grace_s, phone.silent_from = 61, silent_from
     crowd = Crowd(tmp_path, count=0, seed=0, shards=1, limit=10)
-    crowd.phones, crowd._phone_tasks = [phone], [asyncio.Future()]
+    crowd.phones, crowd._phone_tasks = [phone], [asyncio.create_task(two_locks())]
     served = asyncio.create_task(crowd.everybody(90))
-    await asyncio.sleep(0)
-    phone.is_in_grace, phone.now = is_in_grace, 122
-    await asyncio.wait([served], timeout=0.25)  # It looks again after 0.1 s.
-    phone.done = 2
-    with outcome:
-        await served
+    while not served.done() and phone.now < 1000:
+        await NEXT_TURN(0)
+    for task in (served, *crowd._phone_tasks):
+        task.cancel()
+    assert served.done()
+    assert isinstance(served.exception(), TimeoutError) == (silent_from < math.inf)
