@@ -1,7 +1,7 @@
 """Every incident of the table, in the Compose stack with its real Prometheus and Alertmanager.
 
-The alerts' delays are divided by QUORUMVAULT_ALERT_FACTOR; set it to 1 for the real ones. As in
-production, the probe has a tenant of its own. `-s` prints when each alert came.
+Most of the alerts' delays are divided by QUORUMVAULT_ALERT_FACTOR; set it to 1 for the real ones.
+As in production, the probe has a tenant of its own. `-s` prints when each alert came.
 """
 
 from __future__ import annotations

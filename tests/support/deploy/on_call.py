@@ -24,6 +24,14 @@ public_key_file = "/var/lib/quorumvault/etc/tenant.pem"
 AGES = {"ended_timestamp_seconds) > ": 600, "delivery_backlog_seconds > ": 300}
 """Some alerts have a delay in their expression. This maps the text before each such delay to its
 seconds."""
+WAITS_FOR_THE_PROBE = {"MonitoringBlind": "for", "quorumvault:nodes_unseen:count": "expr"}
+"""These delays stay, because the probe keeps its pace. It notices a dead node only after its pause
+and its timeout. Until then, that node seems to serve the probe."""
+
+
+def _rule(document: dict, name: str) -> dict:
+    rules = (rule for group in document["groups"] for rule in group["rules"])
+    return next(each for each in rules if name in (each.get("alert"), each.get("record")))
 
 
 def add_monitoring(stack: Stack) -> None:
@@ -35,7 +43,11 @@ def add_monitoring(stack: Stack) -> None:
     for start, seconds in AGES.items():
         assert f"{start}{seconds}" in text
         text = text.replace(f"{start}{seconds}", f"{start}{seconds // FACTOR}")
-    rules.write_text(yaml.safe_dump(quicker.rules(yaml.safe_load(text), FACTOR, 900_000 // FACTOR)))
+    real = yaml.safe_load(text)
+    quick = quicker.rules(real, FACTOR, 900_000 // FACTOR)
+    for name, key in WAITS_FOR_THE_PROBE.items():
+        _rule(quick, name)[key] = _rule(real, name)[key]
+    rules.write_text(yaml.safe_dump(quick))
     config = stack.deploy / "config/node.toml"
     config.write_text(config.read_text() + PROBE_TENANT)
     override = stack.deploy / "docker-compose.override.yml"
