@@ -17,6 +17,7 @@ jobs:
       fail-fast: false
       matrix:
         part:
+          - nodes
           - engines
           - incidents
           - sites
@@ -25,7 +26,6 @@ jobs:
           - compose-chaos
           - debian
           - compose-upgrade
-          - nodes
           - kubernetes
           - releases
           - python-hosts
