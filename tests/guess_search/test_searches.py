@@ -9,6 +9,7 @@ from cluster.snapshots import contents
 from cluster.state_machine.ledger import encode_row
 from cluster.state_machine.record import decode_record, ids_match
 from cluster.state_machine.restore import derived_row
+from quorumvault.admin.restore import records
 from tools.guess_search import five_seats, plan
 from tools.guess_search.__main__ import main
 from tools.guess_search.bounds import Situation, most_guesses
@@ -120,6 +121,16 @@ def test_a_fast_path_that_takes_a_record_with_a_false_id_differs_from_the_model(
 
     monkeypatch.setattr(contents, "usual_rows", trusting)
     assert ForgedLog(CheckedModel(1), Origin.FOUNDER).run().broken == AGREEMENT
+
+
+def test_a_restore_whose_fast_path_leaves_all_guesses_differs_from_the_model(monkeypatch):
+    usual_restored = records.usual_restored
+
+    def generous(backed_up, **rules):
+        return usual_restored(backed_up, **rules | {"made_up": []})
+
+    monkeypatch.setattr(records, "usual_restored", generous)
+    assert ForgedLog(CheckedModel(2), Origin.RESTORED).run().broken == AGREEMENT
 
 
 @pytest.mark.parametrize(("compromised", "old_disks"), [(3, 0), (2, 1), (1, 2), (0, 3)])

@@ -1,7 +1,7 @@
 """Repeats each distinct step of the model in the product, so that the two cannot drift apart.
 
-Snapshots and merges go through the functions that a node calls, which include the Rust fast paths.
-Records and rows are compared as the bytes that a node would store and read again.
+Snapshots, merges and restores go through the functions that a node calls, which include the Rust
+fast paths. Records and rows are compared as the bytes that a node would store and read again.
 """
 
 from __future__ import annotations
@@ -12,12 +12,16 @@ from typing import TYPE_CHECKING, Concatenate, Final, ParamSpec, TypeVar, cast
 import msgspec
 from msgspec.structs import replace
 
+from cluster.membership.config import ClusterConfig
 from cluster.snapshots import contents, ledger_file
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine import ledger, restore
 from cluster.state_machine import record as records
-from cluster.types import InvariantError, Seat
+from cluster.types import InvariantError, NodeId, Seat, ShardId
+from cluster.workers import WorkerSlot
+from quorumvault.admin.restore.records import RestoreSource, restored_pieces
 from quorumvault_engines._engines import Pairs
+from tools.guess_search.bounds import SEATS, THRESHOLD
 from tools.guess_search.explorer import CounterexampleError
 from tools.guess_search.model import Model
 from tools.guess_search.real_values import (
@@ -50,6 +54,9 @@ class _DiffersError(Exception):
     """The product's result is not the model's."""
 
 
+_DISAGREEMENTS: Final = (_DiffersError, InvariantError, SnapshotDamagedError, msgspec.DecodeError)
+
+
 def _compared_once(
     method: Callable[Concatenate[CheckedModel, P], T],
 ) -> Callable[Concatenate[CheckedModel, P], T]:
@@ -61,7 +68,7 @@ def _compared_once(
         if (result := model.agreed.get(step, _NEW)) is _NEW:
             try:
                 result = model.agreed[step] = method(model, *arguments, **named)
-            except (_DiffersError, InvariantError, msgspec.DecodeError) as error:
+            except _DISAGREEMENTS as error:
                 given = " | ".join(map(str, arguments))
                 said = f"`{method.__name__}` in epoch {given}: {error}"
                 raise CounterexampleError(AGREEMENT, said) from error
@@ -137,13 +144,16 @@ class CheckedModel(Model):
 
     @_compared_once
     def restore(self, epoch: int, record: Record) -> tuple[Record, Row]:
-        """Compare with `restore.restored` and `restore.derived_row`."""
+        """Compare with `restored_pieces`, which `node restore` calls."""
         result, row = super().restore(epoch, record)
+        backup = _file(records.encode_record(real_record(record)))
         guesses = restore.guesses_after_restore(self.limit)
-        after = restore.restored(self._real_rules(epoch), guesses, real_record(record))
+        source = RestoreSource(lambda _: backup, lambda _: {}, guesses)
+        [piece] = restored_pieces(_founder(self.limit, epoch), source, ShardId(0))
+        after = records.decode_record(piece.records.get(RECORD_ID) or b"")
         _expect(
             record=(_read_again(after), real_record(result)),
-            row=(restore.derived_row(after), real_row(row)),
+            row=(ledger_file.row_in(piece.rows, RECORD_ID), real_row(row)),
         )
         return result, row
 
@@ -172,6 +182,25 @@ def _read_again(record: records.Record) -> records.Record:
     """Store and read a record, and give it the version that `real_record` would."""
     stored = records.decode_record(records.encode_record(record))
     return replace(stored, version=stored.era + 1)
+
+
+def _founder(limit: int, epoch: int) -> ClusterConfig:
+    """Return the configuration of a restored node that has one shard."""
+    seats = {NodeId(number): Seat(number) for number in range(1, SEATS + 1)}
+    return ClusterConfig(
+        cluster_id=CLUSTER_ID,
+        node_id=NodeId(1),
+        seats=seats,
+        shards=1,
+        limit=limit,
+        grace_s=0,
+        threshold=THRESHOLD,
+        founders=tuple(seats),
+        retired={},
+        revision=1,
+        worker=WorkerSlot(0, 1, 1),
+        epoch=epoch,
+    )
 
 
 def _file(value: bytes | None) -> Pairs:
