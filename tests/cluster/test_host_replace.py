@@ -262,6 +262,23 @@ def test_no_share_is_given_before_the_ledger_is_complete(world):
     assert gives(world, new, account, 1)
 
 
+def test_a_leader_that_promotes_a_new_node_too_early_gets_no_share_from_it(world):
+    """Without its seat's ledger, the node could give a second set of shares."""
+    account = Account("user").enrol(world, 1)
+    refuse_rows(world)
+    new = join(world, 4)
+    world.until(lambda: groups(world, new)[0].learners == (new,), seconds=20)
+    leader = world.nodes[world.leader()]
+    leader.host._core.raft.propose_conf_change(0, encode_conf_change([(0, new)], u64(1)))
+    leader.wake()
+    world.until(lambda: new in groups(world, new)[0].voters, seconds=20)
+    world.applied(1, account.charge(1))
+    world.run(5)
+    assert not groups(world, new)[0].ledger_complete
+    verdict = world.nodes[new].host.share_verdict(account.record_id, 1, account.attempt(1))
+    assert isinstance(verdict, NotAShareServer)
+
+
 @pytest.mark.parametrize("when", [0.3, 0.8, 1.2, 1.6, 2.0, 2.5, 3.0, 4.0, 5.0, 6.0])
 def test_a_new_node_may_be_killed_at_any_time(when, short_logs):
     world = World(seed=int(when * 10), shards=2).start()
