@@ -51,12 +51,12 @@ class SiteCosts(NamedTuple):
     first_start: Cost
 
 
-async def lose_vault(vault: Vault) -> dict[str, float]:
+async def lose_vault(vault: Vault, logins: int = LOGINS_BETWEEN_BACKUPS) -> dict[str, float]:
     """Make two backups, destroy the nodes, and prepare the restore; returns each step's seconds."""
     cluster, seconds = vault.cluster, {}
     older, newer, *_ = cluster.nodes
     await _back_up(cluster, older)
-    await _log_in(vault)
+    await _log_in(vault, logins)
     began = time.monotonic()
     await _back_up(cluster, newer)
     seconds["backup"] = time.monotonic() - began
@@ -82,10 +82,10 @@ async def _back_up(cluster: ProcessCluster, node: int) -> None:
     await restore.command("cluster", "backup", _storage(cluster), *options)
 
 
-async def _log_in(vault: Vault) -> None:
+async def _log_in(vault: Vault, logins: int) -> None:
     phones, accounts = Phones(vault.cluster.connection_file), vault.accounts
     async with phones.session:
-        for turn in range(min(LOGINS_BETWEEN_BACKUPS, accounts.count)):
+        for turn in range(min(logins, accounts.count)):
             try:
                 await phones.new(accounts.of_client(0, 1, turn)).log_in(phones.url(turn))
             except RequestFailedError as error:
@@ -182,8 +182,8 @@ async def measure(options: argparse.Namespace) -> None:
     async with contextlib.AsyncExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         other = options.other and Build.of(options.other, folder / "other")
-        vault = await start(stack, folder, options.records, LOGINS_BETWEEN_BACKUPS)
-        await lose_vault(vault)
+        vault = await start(stack, folder, options.records, options.logins)
+        await lose_vault(vault, options.logins)
         for workers in options.workers:
             say(f"with workers = {workers}")
             rounds = []
@@ -200,12 +200,15 @@ def main() -> None:
     """Run the command."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--records", type=int, default=200_000, help="size of the vault")
+    parser.add_argument(
+        "--logins", type=int, default=LOGINS_BETWEEN_BACKUPS, help="between the two backups"
+    )
     parser.add_argument("--workers", type=int, nargs="+", default=[1, 2], help="of the new node")
     parser.add_argument("--rounds", type=int, default=3, help="for each number of workers")
     parser.add_argument("--other", help="also restore with this checkout, in which setup has run")
     options = parser.parse_args()
-    if options.records <= LOGINS_BETWEEN_BACKUPS:
-        parser.error(f"--records must be more than {LOGINS_BETWEEN_BACKUPS}")
+    if not 0 < options.logins < options.records:
+        parser.error("--logins must be at least 1 and less than --records")
     if min(options.rounds, *options.workers) < 1:
         parser.error("--rounds and --workers must be 1 or more")
     try:
