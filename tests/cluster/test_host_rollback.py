@@ -344,6 +344,25 @@ def test_two_rolled_back_nodes_and_one_honest_peer_make_no_quorum():
     assert world.applied(4, account.charge(1)).status == "replayed"
 
 
+@pytest.mark.parametrize(("disks", "refused"), [(3, 3), (4, 4), (5, 0)])
+def test_a_majority_of_rolled_back_disks_is_refused_if_one_node_remembers(disks, refused):
+    world = World().start()
+    world.run(1)
+    old = {node: world.nodes[node].store.copy() for node in range(1, disks + 1)}
+    used(world, node=5)
+    world.run(11)  # all peers have the marks of all nodes
+    for node, image in old.items():
+        world.nodes[node].crash()
+        world.nodes[node].store = image
+    for node in old:
+        world.nodes[node].start()
+    world.run(30)
+    reasons = [node.stopped for node in world.nodes.values() if node.stopped]
+    assert len(reasons) == refused
+    assert all("older than what node" in reason for reason in reasons)
+    assert (world.leader() is None) == bool(refused)
+
+
 def test_two_rolled_back_nodes_cannot_vouch_for_each_other():
     world = World().start()
     world.run(1)
