@@ -1,5 +1,7 @@
 """The simulator of backups: its reference model, its check, and fifty nights."""
 
+import itertools
+
 import pytest
 
 from tools.backup_sim import events
@@ -79,6 +81,31 @@ def test_a_file_that_no_backup_has_is_reported(home):
     home.drive.restore({})
     with pytest.raises(LostError, match=r"photos/1\.jpg of phone"):
         check(home)
+
+
+@pytest.mark.slow
+def test_the_storage_returns_to_an_older_state_at_each_request_of_a_backup(tmp_path):
+    """Until a backup is confirmed, it stores everything again. Afterwards, it is gone."""
+    expected_files = []
+    for request in itertools.count():
+        home = Household(tmp_path / str(request), seed=1)
+        with home.clock.virtual(), repeatable(0):
+            phone = home.add("phone", ["photos"], keep_days=0)
+            home.write(phone, "photos/1.jpg")
+            home.turn_on(phone)
+            home.back_up(phone)
+            home._copy_storage()
+            home.write(phone, "photos/2.jpg")
+            home.drive.interrupt("phone", request, home.put_back_storage)
+            home.quiet_night()
+            check(home)
+            if not any("older state" in line for line in home.log):
+                break
+            expected_files.append(len(home.expected.last_owned))
+            home.quiet_night()
+            check(home)
+            assert len(home.expected.last_owned) == 2
+    assert [count for count, _ in itertools.groupby(expected_files)] == [2, 0]
 
 
 @pytest.mark.slow

@@ -97,6 +97,15 @@ class Drive:
         """Return to older contents."""
         self._folders = {folder: dict(objects) for folder, objects in copy.items()}
 
+    def has_manifest(self, backup_id: bytes) -> bool:
+        """Whether the manifest of this backup is stored, whatever listings show."""
+        return any(
+            name.endswith(backup_id.hex()) and stored.removed_s is None
+            for folder, objects in self._folders.items()
+            if folder.endswith("/manifests")
+            for name, stored in objects.items()
+        )
+
     # ------------------------------------------------------------ requests
 
     def request(

@@ -69,6 +69,7 @@ class Household:
         self.hints: dict[bytes, bytes] = {}
         self.commands: set[str] = set()
         self.night = 0
+        self._rollbacks = 0
         self._copy_storage()
 
     def trouble(self, kind: str, nights: int) -> None:
@@ -147,6 +148,7 @@ class Household:
         objects, expected = self._copy
         self.drive.restore(objects)
         self.expected.roll_back(expected)
+        self._rollbacks += 1
         self.say("the storage returns to an older state")
 
     # ------------------------------------------------------------ devices
@@ -218,7 +220,13 @@ class Household:
         readable, skip = device.readable(), False
         for remedy in (self._wait, self.turn_on, self._reinstall, None, None):
             try:
-                self._create(device, skip=skip)
+                rollbacks = self._rollbacks
+                backup_id = self._create(device, skip=skip)
+                if self._rollbacks != rollbacks and not self.drive.has_manifest(backup_id):
+                    # The run may still have deleted older backups (backup-format.md, Open risks).
+                    self.say(f"{device}: the older state lacks its new backup")
+                    self.expected.forget(device.name)
+                    readable = {}
                 break
             except Killed:
                 self.drive.raise_mistake()
@@ -250,7 +258,8 @@ class Household:
             keep_days=device.keep_days,
         )
 
-    def _create(self, device: Device, *, skip: bool) -> None:
+    def _create(self, device: Device, *, skip: bool) -> bytes:
+        """Make a backup, and return its id."""
         named = [device.folder / name for name in device.sources if name not in device.unnamed]
         with (
             self.clock.wrong_by(device.clock_error_s),
@@ -280,6 +289,7 @@ class Household:
         if told and self.night % NOTICE_NIGHTS == 0:
             self.say(f"{device}: gets the new key")
             self.attempt(self.turn_on, device)
+        return made.backup_id
 
     def _wait(self, device: Device) -> None:
         del device
