@@ -84,13 +84,14 @@ def test_a_file_that_no_backup_has_is_reported(home):
 
 
 @pytest.mark.slow
-def test_the_storage_returns_to_an_older_state_at_each_request_of_a_backup(tmp_path):
-    """Until a backup is confirmed, it stores everything again. Afterwards, it is gone."""
+@pytest.mark.parametrize(("keep_days", "left"), [(0, 0), (30, 1)])
+def test_the_storage_is_rolled_back_at_each_request_of_a_backup(tmp_path, keep_days, left):
+    """A run stores again the chunks that it misses. After a later rollback, its backup is gone."""
     expected_files = []
     for request in itertools.count():
         home = Household(tmp_path / str(request), seed=1)
         with home.clock.virtual(), repeatable(0):
-            phone = home.add("phone", ["photos"], keep_days=0)
+            phone = home.add("phone", ["photos"], keep_days)
             home.write(phone, "photos/1.jpg")
             home.turn_on(phone)
             home.back_up(phone)
@@ -105,7 +106,7 @@ def test_the_storage_returns_to_an_older_state_at_each_request_of_a_backup(tmp_p
             home.quiet_night()
             check(home)
             assert len(home.expected.last_owned) == 2
-    assert [count for count, _ in itertools.groupby(expected_files)] == [2, 0]
+    assert [count for count, _ in itertools.groupby(expected_files)] == [2, left]
 
 
 @pytest.mark.slow

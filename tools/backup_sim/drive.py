@@ -97,14 +97,15 @@ class Drive:
         """Return to older contents."""
         self._folders = {folder: dict(objects) for folder, objects in copy.items()}
 
-    def has_manifest(self, backup_id: bytes) -> bool:
-        """Whether the manifest of this backup is stored, whatever listings show."""
-        return any(
-            name.endswith(backup_id.hex()) and stored.removed_s is None
+    def backup_ids(self) -> set[bytes]:
+        """The ids of all backups whose manifest is stored, whatever listings show."""
+        return {
+            bytes.fromhex(name.rpartition("-")[2])
             for folder, objects in self._folders.items()
             if folder.endswith("/manifests")
             for name, stored in objects.items()
-        )
+            if stored.removed_s is None
+        }
 
     # ------------------------------------------------------------ requests
 

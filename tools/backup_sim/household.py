@@ -69,7 +69,7 @@ class Household:
         self.hints: dict[bytes, bytes] = {}
         self.commands: set[str] = set()
         self.night = 0
-        self._rollbacks = 0
+        self._rolled_back: dict[bytes, int] = {}
         self._copy_storage()
 
     def trouble(self, kind: str, nights: int) -> None:
@@ -141,14 +141,15 @@ class Household:
         ]
 
     def _copy_storage(self) -> None:
-        self._copy = self.drive.copy(), dict(self.expected.last_owned)
+        self._copy = self.drive.copy(), dict(self.expected.last_owned), self.night
 
     def put_back_storage(self) -> None:
         """The owner returns the storage to an older copy."""
-        objects, expected = self._copy
+        objects, expected, copy_night = self._copy
+        before = self.drive.backup_ids()
         self.drive.restore(objects)
+        self._rolled_back |= dict.fromkeys(before - self.drive.backup_ids(), copy_night)
         self.expected.roll_back(expected)
-        self._rollbacks += 1
         self.say("the storage returns to an older state")
 
     # ------------------------------------------------------------ devices
@@ -220,12 +221,9 @@ class Household:
         readable, skip = device.readable(), False
         for remedy in (self._wait, self.turn_on, self._reinstall, None, None):
             try:
-                rollbacks = self._rollbacks
                 backup_id = self._create(device, skip=skip)
-                if self._rollbacks != rollbacks and not self.drive.has_manifest(backup_id):
-                    # The run may still have deleted older backups (backup-format.md, Open risks).
-                    self.say(f"{device}: the older state lacks its new backup")
-                    self.expected.forget(device.name)
+                if backup_id in self._rolled_back and backup_id not in self.drive.backup_ids():
+                    self._expect_older_state(device, copy_night=self._rolled_back[backup_id])
                     readable = {}
                 break
             except Killed:
@@ -248,6 +246,12 @@ class Household:
                     self.attempt(remedy, device)
         self.drive.undisturbed(device.name)
         self._expect(device, readable)
+
+    def _expect_older_state(self, device: Device, copy_night: int) -> None:
+        """A rollback removed the backup of a run that went on (backup-format.md, Open risks)."""
+        self.say(f"{device}: the older state lacks its new backup")
+        if self.night - copy_night >= device.keep_days:  # all its backups there may have expired
+            self.expected.forget(device.name)
 
     def _expect(self, device: Device, readable: dict[str, bytes]) -> None:
         self.expected.night(
