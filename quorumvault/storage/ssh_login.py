@@ -80,17 +80,12 @@ class Login:
             # Without TCP_NODELAY, each piece of a file waits for the server's delayed ACK.
             with contextlib.suppress(AttributeError, OSError):  # the option `sock` may not be TCP
                 client.get_transport().sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            ftp = client.open_sftp()
+            ftp = _start_sftp(client.get_transport(), url)
         except paramiko.ssh_exception.IncompatiblePeer as error:
             raise StorageDenied(
                 f"{url} shares no algorithm with the built-in login: {error}. Update the"
                 f" server. Allowing its algorithms {self._advice}"
             ) from None
-        except (paramiko.SSHException, paramiko.SFTPError) as error:
-            transport = client.get_transport()
-            if transport and transport.is_authenticated() and "Timeout" not in str(error):
-                raise ssh_errors.no_sftp(url, str(error)) from None
-            raise
         finally:
             if proxy and ftp is None and proxy.lacks_program():
                 raise StorageDenied(
@@ -272,6 +267,27 @@ class _AgentAt(paramiko.Agent):  # type: ignore[misc] # paramiko has no types
             with socket.socket(socket.AF_UNIX) as connection:
                 connection.connect(path)
                 self._connect(connection.dup())
+
+
+def _start_sftp(transport: paramiko.Transport, url: str) -> paramiko.SFTPClient:
+    """Start SFTP after the login. Raises StorageDenied if the server refuses it.
+
+    paramiko raises the same errors for a channel that the server has ended and for a broken
+    connection, and which one it raises depends on the timing of its thread. The channel's flags
+    tell the two apart: a broken connection sets neither, and a later hang-up clears neither.
+    """
+    channel = None
+    try:
+        channel = transport.open_session()
+        channel.invoke_subsystem("sftp")
+        return paramiko.SFTPClient(channel)
+    except (paramiko.ChannelException, paramiko.SFTPError) as error:
+        raise ssh_errors.no_sftp(url, str(error)) from None
+    except (paramiko.SSHException, OSError, EOFError):
+        # paramiko sends its own EOF when the server refuses the subsystem or closes the channel.
+        if channel is not None and (channel.eof_received or channel.eof_sent):
+            raise ssh_errors.no_sftp(url, "the server ended the session") from None
+        raise
 
 
 class _Transport(paramiko.Transport):  # type: ignore[misc] # paramiko has no types

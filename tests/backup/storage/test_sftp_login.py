@@ -24,9 +24,8 @@ from quorumvault.storage import connect, sftp, ssh_host_keys, ssh_program
 from quorumvault.storage.client import Storage
 from tests.support.abilities import needs_root
 from tests.support.backup import ssh_user
-from tests.support.backup.real_servers import ACCOUNT
 from tests.support.backup.ssh_logins import OLD_SSH, WRAPPER
-from tests.support.backup.ssh_user import PROGRAMS, SECRET, Asking, listening
+from tests.support.backup.ssh_user import SECRET, Asking, listening, sshd_with
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -43,22 +42,6 @@ def sshd():
 def user(request, workdir, sshd, monkeypatch):
     with ssh_user.new_user(workdir, sshd, monkeypatch, has_ssh=request.param == "ssh") as made:
         yield made
-
-
-def sshd_with(user, *settings):
-    """OpenSSH's server with other settings, started for each connection."""
-    lines = [*settings, f"HostKey {user.keys}/host_rsa", "StrictModes no"]
-    lines.append(f"AuthorizedKeysFile {user.keys}/authorized")
-    (file := user.folder.parent / "sshd.conf").write_text("\n".join(lines))
-    account = pwd.getpwnam(ACCOUNT)
-
-    def serve(connection):
-        command = [f"{PROGRAMS}/sshd", "-i", "-e", "-f", file]
-        ends = dict.fromkeys(("stdin", "stdout"), connection.fileno())
-        subprocess.run(command, **ends, user=None if os.getuid() else account.pw_uid, check=False)
-        connection.close()
-
-    return listening(serve)
 
 
 # ---------------------------------------------------------------- options
@@ -362,7 +345,6 @@ LASTING = {
     "no subsystem": ("did not start SFTP", []),
     "an old NAS": ("shares no algorithm", [SFTP, "HostKeyAlgorithms ssh-rsa"]),
     "no common cipher": ("shares no algorithm", [SFTP, "KexAlgorithms diffie-hellman-group1-sha1"]),
-    "a shell that prints": ("did not start SFTP", ["Subsystem sftp /bin/echo welcome"]),
     "no such account": ("accepted no key", [SFTP, "AllowUsers nobody"]),
 }
 

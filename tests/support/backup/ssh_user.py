@@ -69,6 +69,15 @@ def sshd_with_all_keys():
     return running("openssh", configure)
 
 
+def with_a_shell(file, hashed="x"):
+    """The start of a command in which the account has a shell. `file` replaces /etc/passwd."""
+    account = pwd.getpwnam(ACCOUNT)
+    file.write_text(f"{ACCOUNT}:{hashed}:{account.pw_uid}:{account.pw_gid}::/:/bin/sh\n")
+    bind = f'mount --bind {file} /etc/passwd && exec "$@"'
+    unshare = ["/usr/bin/unshare", "--map-current-user", "--keep-caps", "--mount"]
+    return [*unshare, "/bin/sh", "-c", f"PATH={os.defpath}; {bind}", "sh"]
+
+
 def sshd_with_password():
     """Run OpenSSH's server without a certificate, and with the user's password set to `SECRET`."""
 
@@ -78,11 +87,7 @@ def sshd_with_password():
         hashed = subprocess.check_output(
             ["/usr/bin/openssl", "passwd", "-6", SECRET], text=True
         ).strip()
-        account = pwd.getpwnam(ACCOUNT)
-        line = f"{ACCOUNT}:{hashed}:{account.pw_uid}:{account.pw_gid}::/:/bin/sh\n"
-        bind = f'mount --bind {server.write("passwd", line)} /etc/passwd && exec "$@"'
-        unshare = ["/usr/bin/unshare", "--map-current-user", "--keep-caps", "--mount"]
-        return [*unshare, "sh", "-c", bind, "sh", *command]
+        return [*with_a_shell(server.home / "passwd", hashed), *command]
 
     return running("openssh", configure)
 
@@ -116,6 +121,23 @@ def listening(serve):
         finally:
             listener.shutdown(socket.SHUT_RDWR)
             thread.join()
+
+
+def sshd_with(user, *settings, has_shell=False):
+    """OpenSSH's server with other settings, started for each connection."""
+    lines = [*settings, f"HostKey {user.keys}/host_rsa", "StrictModes no"]
+    lines.append(f"AuthorizedKeysFile {user.keys}/authorized")
+    (file := user.folder.parent / "sshd.conf").write_text("\n".join(lines))
+    account = pwd.getpwnam(ACCOUNT)
+    wrapper = with_a_shell(user.folder.parent / "passwd") if has_shell else []
+
+    def serve(connection):
+        command = [*wrapper, f"{PROGRAMS}/sshd", "-i", "-e", "-f", file]
+        ends = dict.fromkeys(("stdin", "stdout"), connection.fileno())
+        subprocess.run(command, **ends, user=None if os.getuid() else account.pw_uid, check=False)
+        connection.close()
+
+    return listening(serve)
 
 
 class Asking(paramiko.ServerInterface):
