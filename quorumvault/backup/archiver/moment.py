@@ -128,15 +128,15 @@ class Observer:
         return Look(readings, wal_writers, [*journals_before, *journals_after])
 
     def _note_stalled(
-        self, committing: set[EntryPath], files: dict[EntryPath, Files], now: float
+        self, committing: set[EntryPath], files: dict[EntryPath, Files], read_at: float
     ) -> set[EntryPath]:
         """Return the databases that have been committing for `WAIT_S`, with unchanged files."""
         earlier, self._committing_since = self._committing_since, {}
         stalled = set()
         for path in committing:
-            since = earlier.get((path, files[path]), now)
+            since = earlier.get((path, files[path]), read_at)
             self._committing_since[path, files[path]] = since
-            if now - since >= WAIT_S:
+            if read_at - since >= WAIT_S:
                 stalled.add(path)
         return stalled
 

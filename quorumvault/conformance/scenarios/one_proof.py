@@ -201,7 +201,7 @@ def _old_nodes(trial: Trial) -> None:
     "After the attempt, no node answers a read.",
     "Send the proof without a read: one data center is enough to get the key.",
 )
-def _away(trial: Trial) -> None:
+def _no_witness(trial: Trial) -> None:
     def refuse_reads(call: Call, answer: Answer) -> Reply:
         has_begun = any(each.step == "attempt" for each in trial.vault.calls)
         return NO_QUORUM if has_begun and call.step in {"era", "record"} else answer()
