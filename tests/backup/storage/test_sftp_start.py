@@ -1,6 +1,8 @@
 """Between the login and SFTP, a server's refusal lasts, and a broken connection is temporary.
 
 paramiko reads in a thread of its own, so these tests force the order of the two threads.
+They leave out a server that closes the session, or refuses it and hangs up, before paramiko has
+returned the channel. The login has no evidence then, and may report a temporary failure.
 """
 
 from __future__ import annotations
