@@ -30,12 +30,6 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
-def sshd():
-    with ssh_user.sshd_with_all_keys() as server:
-        yield server
-
-
-@pytest.fixture(scope="module")
 def password_sshd():
     skip_unless_mounting_is_allowed()
     with ssh_user.sshd_with_password() as server:
@@ -46,12 +40,6 @@ def password_sshd():
 def rclone(sshd):
     with ssh_user.rclone_like(sshd) as server:
         yield server
-
-
-@pytest.fixture(params=["ssh", "built-in"])
-def user(request, workdir, sshd, monkeypatch):
-    with ssh_user.new_user(workdir, sshd, monkeypatch, has_ssh=request.param == "ssh") as made:
-        yield made
 
 
 @pytest.fixture

@@ -32,18 +32,6 @@ pytestmark = pytest.mark.slow
 with_ssh = pytest.mark.parametrize("user", ["ssh"], indirect=True)
 
 
-@pytest.fixture(scope="module")
-def sshd():
-    with ssh_user.sshd_with_all_keys() as server:
-        yield server
-
-
-@pytest.fixture(params=["ssh", "built-in"])
-def user(request, workdir, sshd, monkeypatch):
-    with ssh_user.new_user(workdir, sshd, monkeypatch, has_ssh=request.param == "ssh") as made:
-        yield made
-
-
 # ---------------------------------------------------------------- options
 
 

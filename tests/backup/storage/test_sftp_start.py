@@ -16,7 +16,6 @@ import pytest
 
 from quorumvault.backup.errors import StorageUnreachable
 from tests.support.abilities import skip_unless_mounting_is_allowed
-from tests.support.backup import ssh_user
 from tests.support.backup.ssh_user import listening, sshd_with
 from tests.support.waiting import wait_until
 
@@ -24,17 +23,9 @@ pytestmark = pytest.mark.slow
 built_in = pytest.mark.parametrize("user", ["built-in"], indirect=True)
 
 
-@pytest.fixture(scope="module")
-def sshd():
-    with ssh_user.sshd_with_all_keys() as server:
-        yield server
-
-
-@pytest.fixture(params=["ssh", "built-in"])
-def user(request, workdir, sshd, monkeypatch):
-    with ssh_user.new_user(workdir, sshd, monkeypatch, has_ssh=request.param == "ssh") as made:
-        made.prepare("add user")
-        yield made
+@pytest.fixture(autouse=True)
+def _key_in_the_agent(user):
+    user.prepare("add user")
 
 
 @pytest.fixture(scope="module")
