@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-VERSION: Final = "0.9.0"
+VERSION: Final = "0.10.0"
 """The same version as in pyproject.toml; importlib.metadata would take longer than a small
 command.
 """

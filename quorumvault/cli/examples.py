@@ -55,13 +55,13 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "site files": ("quorumvault site files vault",),
     "site apply": (
         "quorumvault site apply prod-seat1-v1.site",
-        "quorumvault site apply --image quorumvault:0.9.0",
+        "quorumvault site apply --image quorumvault:0.10.0",
         "quorumvault site apply prod-seat1-v4.site --from s3://bucket/vault",
     ),
     "site unpack": ("quorumvault site unpack prod-seat1-v1.site --folder site",),
     "site request": ("quorumvault site request",),
     "site erase": ("quorumvault site erase --old",),
-    "site script": ("quorumvault site script --image registry.example.com/quorumvault:0.9.0",),
+    "site script": ("quorumvault site script --image registry.example.com/quorumvault:0.10.0",),
     "certs sign": (
         "quorumvault certs sign vault prod-seat1.request --authority-key offline/ca.key",
     ),

@@ -10,7 +10,7 @@ plugins {
 }
 
 group = "quorumvault"
-version = "0.9.0"
+version = "0.10.0"
 
 repositories {
     google()
