@@ -30,13 +30,17 @@ LockCode: TypeAlias = Answer | Literal["unknown"]
 OTHER_REGISTRATION: Final = frozenset({"replaced", "reverted", "moved"})
 """With these answers, the vault's password may not be the one that this device knows."""
 
+KEY_LOST: Final = frozenset({"gone", "exhausted", "reverted"})
+"""With these answers, the backups may be lost with this device until its owner repairs the lock."""
+
 ASK_TIMEOUT_S: Final = 5.0
 """How long a backup waits for the vault. At a round trip of 300 ms, the answer takes 2 s."""
 
 WARNINGS: Final[dict[LockCode, str]] = {
     "gone": (
         "The vault no longer has the key of this backup: if you lose this device, no password opens"
-        " the backup. Change the password on this device, which locks the key again."
+        " the backup. Change the password on this device, which locks the key again. If another"
+        " device has switched to the 64 digits, switch on this one too instead."
     ),
     "exhausted": (
         "All guesses at the password are used, and the vault destroys the key: if you lose this"

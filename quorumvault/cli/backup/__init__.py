@@ -149,6 +149,7 @@ def create_(
     With PATHS, it reads only those and adds them to the saved paths; other saved paths are carried
     over from the last backup. Without PATHS, it reads all saved paths, with the saved exclusions.
     If a file cannot be read, its last backed-up version is carried over, and the exit code is 9.
+    The exit code is also 9 if the backup is stored, but the vault no longer has this device's key.
     """
     from quorumvault.cli.backup import create
 

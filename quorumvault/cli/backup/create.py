@@ -230,24 +230,25 @@ def _remember(session: Session, sources: Sources, run: Run) -> LastBackup:
 
 
 def report_created(session: Session, sources: Sources, run: Run) -> None:
-    """Remember the backup, print the result, and fail if the backup is partial."""
+    """Remember the backup, print the result, and fail if the key is lost or files are missing."""
     made, seconds, backup = run.made, run.seconds, _remember(session, sources, run)
     report_doubts(made.doubts)
+    code, error = "key-not-in-vault", last_run.key_failure(made)
+    if made.partial and not error:
+        code = "partial-backup"
+        error = f"backup {made.generation} is partial: some paths could not be read"
     text = (
-        f"Backup {backup.generation} is {'stored' if backup.partial else 'complete'} and verified:"
+        f"Backup {backup.generation} is {'stored' if error else 'complete'} and verified:"
         f" {plural(backup.files, 'file')}, {size(backup.bytes)} in {seconds:.1f}"
         f" s{speed(made.bytes, seconds)}; {size(made.uploaded_bytes)} uploaded"
     )
     if made.removed_objects:
         text += f", {plural(made.removed_objects, 'old object')} removed"
     result = as_dict(made) | {"partial": made.partial, "seconds": round(seconds, 3)}
-    session.report(result | ({"code": "partial-backup"} if made.partial else {}), f"{text}.")
+    session.report(result | ({"code": code} if error else {}), f"{text}.")
     _say_findings(backup, sources)
-    if made.partial:
-        raise Reported(
-            f"backup {made.generation} is partial: some paths could not be read; see above",
-            Exit.PARTIAL,
-        )
+    if error:
+        raise Reported(f"{error}; see above", Exit.PARTIAL)
 
 
 def _say_findings(backup: LastBackup, sources: Sources) -> None:

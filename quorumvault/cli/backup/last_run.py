@@ -18,6 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from quorumvault import _files
+from quorumvault.backup.key.lock_state import KEY_LOST
 from quorumvault.backup.series import Series
 from quorumvault.backup.stored import parse_manifest_name
 from quorumvault.cli.backup.advice import with_advice
@@ -80,7 +81,7 @@ class LastRun(Struct, frozen=True):
     Attributes:
         outcome: "unfinished" if the run is still going on or was killed, and "removed" if its
             backup has been removed since.
-        error: why the run failed.
+        error: why the run failed, which it may have done after it stored its backup.
         losses: the notices of `LOSSES` from earlier backups, newest first.
 
     """
@@ -172,11 +173,18 @@ def recording(profile: Path) -> Iterator[None]:
     note(outcome="unfinished", error=None)
     try:
         yield
-    except Reported:  # the backup is partial, and `record` has saved that already
+    except Reported:  # the backup is stored, and `record` has saved the outcome already
         raise
     except (Failure, typer.BadParameter, OSError) as error:
         note(outcome="failed", error=one_line(str(error)))
         raise
+
+
+def key_failure(made: Made) -> str | None:
+    """The error of a run whose backup no password may open; None if there is no such danger."""
+    if made.lock is None or made.lock.code not in KEY_LOST:
+        return None
+    return f"backup {made.generation} is stored, but your password may not open it on a new device"
 
 
 def record(profile: Path, made: Made, started_s: int) -> LastBackup:
@@ -184,6 +192,9 @@ def record(profile: Path, made: Made, started_s: int) -> LastBackup:
     number, largest_first = made.generation, sorted(made.kept, key=lambda each: -each.files)
     kept = {each.path for each in made.kept}
     is_replaced = any(each.code == "key-replaced" for each in made.notices)
+    error = key_failure(made)
+    # The notice about a new key says all, unless the vault has lost the key too.
+    lock = made.lock if error or not is_replaced else None
     backup = LastBackup(
         generation=number,
         created_s=made.created_s,
@@ -193,11 +204,12 @@ def record(profile: Path, made: Made, started_s: int) -> LastBackup:
         skipped=tuple(each for each in made.skipped if each not in kept),
         kept=tuple(Finding(number, each.reason, with_advice(each)) for each in largest_first),
         notices=tuple(_make_finding(number, each) for each in made.notices),
-        vault=None if made.lock is None or is_replaced else lock_text(made.lock),
+        vault=None if lock is None else lock_text(lock, key_replaced=is_replaced),
     )
     earlier = (_load(profile) or LastRun()).all_losses()
     losses = _restorable_losses(earlier, _stored_generations(profile))[:MAX_LOSSES]
-    run = LastRun(started_s, "partial" if made.partial else "complete", None, backup, losses)
+    outcome: Final = "failed" if error else "partial" if made.partial else "complete"
+    run = LastRun(started_s, outcome, error, backup, losses)
     try:
         _save(profile, run)
     except OSError as error:

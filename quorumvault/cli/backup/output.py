@@ -18,6 +18,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, Self
 
 from quorumvault.backup.errors import BackupError
+from quorumvault.backup.key.lock_state import KEY_LOST
 from quorumvault.backup.patterns import MAX_QUOTED
 from quorumvault.cli.backup.advice import with_advice
 from quorumvault.cli.backup.errors import Reported, exit_code, facts
@@ -92,14 +93,28 @@ def plural(count: int, thing: str) -> str:
     return f"{count:,} {thing}" + ("" if count == 1 else "s")
 
 
-def lock_text(lock: KeyLock) -> str | None:
+REPAIRS: Final = {
+    "gone": "`quorumvault backup change-password`, or `quorumvault backup switch --key`",
+    "exhausted": "`quorumvault backup change-password`",
+    "reverted": "`quorumvault backup change-password`, or `quorumvault backup recover`",
+}
+REPAIR_NEW_KEY: Final = (
+    "The vault may have neither this device's key nor the new one. Get the new key with"
+    " `quorumvault backup recover`. If its password no longer works, first run"
+    " `quorumvault backup change-password` on the device that has the new key."
+)
+
+
+def lock_text(lock: KeyLock, *, key_replaced: bool = False) -> str | None:
     """What the owner should know of the password, with the command to type; None if all is well."""
     if lock.code == "held":
         return None
-    if lock.warning is not None:
-        command = "recover" if lock.code in {"replaced", "move-due", "moved"} else "change-password"
-        return f"{lock.warning} Next: `quorumvault backup {command}`."
     why = "" if lock.no_answer is None else f" ({lock.no_answer})"
+    if lock.warning is not None:
+        text = f"{lock.warning} Next: {REPAIRS.get(lock.code, '`quorumvault backup recover`')}."
+        if key_replaced and lock.code in KEY_LOST:  # these repairs refuse a replaced key
+            text = REPAIR_NEW_KEY
+        return f"{text} The vault did not answer this time{why}." if why else text
     last = ""
     if lock.known_s is not None:
         last = f"; it had it on {local_time(lock.known_s)}, and no backup has checked that since"

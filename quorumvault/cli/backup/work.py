@@ -238,7 +238,7 @@ def _backup_lines(found: Status) -> Iterator[tuple[str, str]]:
     if found.mode == "off":
         yield "backups", "off; `quorumvault backup enable` enables them, `restore` gets one back"
         return
-    trouble = None if found.lock is None else lock_text(found.lock)
+    trouble = None if found.lock is None else lock_text(found.lock, key_replaced=found.key_replaced)
     if trouble is None:
         yield "backups", f"on, with {'a password' if found.mode == 'password' else '64 digits'}"
     else:

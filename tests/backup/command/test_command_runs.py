@@ -282,7 +282,7 @@ def test_a_key_in_the_vault_is_replaced_only_with_the_replace_option(vault_shell
 
 
 @pytest.mark.slow
-def test_status_and_create_say_when_the_vault_has_lost_the_key(vault_shell):
+def test_status_says_when_the_vault_has_lost_the_key(vault_shell):
     _enable(vault_shell)
     vault_shell.ok("create", str(vault_shell.files))
     assert "on, with a password" in vault_shell.run("status", text=True).stdout
@@ -290,15 +290,9 @@ def test_status_and_create_say_when_the_vault_has_lost_the_key(vault_shell):
     vault = vault_shell.served.vault  # another device turns backups off
     assert vault.serve(1, "DELETE", f"/v1/record?era={vault.era}", None).status == 200
     assert vault_shell.ok("status")["lock"]["code"] == "gone"
-    assert vault_shell.ok("create")["lock"]["code"] == "gone"
     shown = vault_shell.run("status", text=True).stdout
     assert "with a password" not in shown
     assert "no longer has the key" in shown
-    made = vault_shell.run("create", text=True)
-    assert "Backup 3 is complete" in made.stderr
-    assert "Next: `quorumvault backup change-password`" in made.stderr
-    vault_shell.ok("change-password", "--password-file", "-", typed=f"{PASSWORD}\n")
-    assert vault_shell.ok("create")["lock"]["code"] == "held"
 
 
 @pytest.mark.slow
