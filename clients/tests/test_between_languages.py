@@ -66,6 +66,8 @@ QUICK_RELEASED_STATES = (
     ("node", "0.7.0-python-proof"),
     ("python", "0.8.0-core-attempt"),
     ("node", "0.8.0-python-three-attempts"),
+    ("python", "0.9.0-core-proof"),
+    ("node", "0.9.0-python-attempt"),
 )
 
 SIZES = (0, FIRST_PLAIN_BYTES, 2 * SEGMENT_BYTES + 1)

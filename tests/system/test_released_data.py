@@ -13,6 +13,7 @@ import tempfile
 from functools import partial
 from itertools import product
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -490,6 +491,31 @@ async def test_a_node_knows_the_loss_and_the_newest_backups_that_a_release_noted
             found = Newest(storage, None if is_gone else newest)
             await stored.update(Stored(0, ended=False), certificate, 0, found)
             assert (stored.lost_at_s != noted["lost"]) == is_gone
+
+
+@pytest.mark.parametrize("release", since("0.9.0"))
+async def test_a_loss_that_a_release_noted_ends_when_that_backup_returns(
+    tmp_path, monkeypatch, release
+):
+    """Only `losses` names the lost backup, because the storage has had a newer one since."""
+    async with released_vault(tmp_path / "vault", release) as vault:
+        cluster = load(vault.root / "cluster" / "cluster.json")
+    lost_at_s = facts_of(release)["backup_lost_at_s"]
+    certificate = ssl.PEM_cert_to_DER_cert((vault.root / "cluster" / "ca.pem").read_text())
+    # A node asks about a lost backup only for a day.
+    an_hour_later = SimpleNamespace(time=lambda: max(lost_at_s.values()) + 3600)
+    monkeypatch.setattr("node.vault_backup.last_stored.time", an_hour_later)
+    for number, node in vault.nodes.items():
+        noted = json.loads((node.data_dir / "last-backup.json").read_text())
+        [loss] = noted["losses"]
+        listed = partial(Newest, loss["storage"], noted["newest"][loss["storage"]], by_name=True)
+        stored = LastStored(node.data_dir, Metrics(version="1", seats=[1]), cluster)
+        report = partial(stored.update, Stored(0, ended=False), certificate, 0)
+        assert await report(listed()) == [loss["id"]]
+        assert await report(listed(gone=loss["id"])) == []
+        assert stored.lost_at_s == lost_at_s[str(number)] > 0
+        assert await report(listed(whole=loss["id"])) == []
+        assert stored.lost_at_s == 0
 
 
 @pytest.mark.parametrize("release", COMMITS)
