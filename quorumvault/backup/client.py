@@ -656,18 +656,26 @@ class Backup:
         """
         return forget.free_space(self._parts, now=_arguments.flag(now, "now"))
 
-    def disable(self, *, delete_copies: bool, stop: threading.Event | None = None) -> Disabled:
-        """Turn backups off, and delete this device's key permanently.
+    def disable(
+        self,
+        *,
+        delete_copies: bool,
+        delete_vault_key: bool = False,
+        stop: threading.Event | None = None,
+    ) -> Disabled:
+        """Turn backups off, and delete the key from this device.
 
-        The key is also deleted from the vault. It stays there if other devices have backups in the
-        storage, if the storage cannot be reached to check, or if this device has used another
-        storage or disk. `Disabled.notices` then says so.
+        By default the vault keeps the key, and `recover_with_password` turns backups on again.
+        `Disabled.notices` says what stayed.
 
         Args:
             delete_copies: also delete this device's backups. If no other device has backups,
                 everything under the key is deleted. Before that, the call checks a remote storage
                 twice, a minute apart, for other devices' backups.
-            stop: set this event to cancel during that minute.
+            delete_vault_key: also delete the key from the vault. No password then opens any backup
+                of this account, in any storage, so ask the user separately. A key or password that
+                another device has set stays, unless this device recognises it.
+            stop: set this event to cancel between the two checks.
 
         Raises:
             NotEnabled: backups are already off.
@@ -676,8 +684,14 @@ class Backup:
 
         """
         delete_copies = _arguments.flag(delete_copies, "delete_copies")
+        delete_vault_key = _arguments.flag(delete_vault_key, "delete_vault_key")
         with self._parts.device.locked(), self._parts.vault.waiting_once():
-            disabled = disable.disable(self._parts, delete_copies=delete_copies, stop=stop)
+            disabled = disable.disable(
+                self._parts,
+                delete_copies=delete_copies,
+                delete_vault_key=delete_vault_key,
+                stop=stop,
+            )
         for notice in disabled.notices:
             back_up.log.warning("%s", notice.message)
         return disabled

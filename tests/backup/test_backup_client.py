@@ -577,7 +577,7 @@ def test_the_password_of_another_device_is_not_overwritten(user):
     tablet.change_password(OTHER_PASSWORD)
     with pytest.raises(errors.AlreadyEnabled, match="another device"):
         phone.change_password(PASSWORD)
-    gone = user.phone().disable(delete_copies=False)
+    gone = user.phone().disable(delete_copies=False, delete_vault_key=True)
     assert not gone.record_deleted  # the record now belongs to the tablet
     assert user.phone("new").recover_with_password(OTHER_PASSWORD).generation == 1
 
@@ -702,7 +702,7 @@ def test_concurrent_calls_on_one_profile_are_refused(user):
 def test_turning_off_deletes_record_and_key_and_the_copies_if_asked(user, delete_copies, left):
     phone = enabled(user)
     folders = user.key_folders()
-    gone = phone.disable(delete_copies=delete_copies)
+    gone = phone.disable(delete_copies=delete_copies, delete_vault_key=True)
     assert gone.record_deleted
     assert (gone.removed_objects > 0) is delete_copies
     assert gone.kept == (() if delete_copies else tuple(folders))

@@ -89,5 +89,5 @@ def test_a_profile_whose_account_is_only_a_label_keeps_working(served, routes):
     Path("store").mkdir()
     code, said = run(f"backup enable {profile} --storage store {vault} --password-file password")
     assert (code, "signing keys are not checked" in said) == (0, True), said
-    assert run(f"backup disable {profile} --yes --delete-copies")[0] == 0
+    assert run(f"backup disable {profile} --yes --delete-copies --delete-vault-key")[0] == 0
     assert served.vault.active is None

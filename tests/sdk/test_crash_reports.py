@@ -324,7 +324,7 @@ def backup_calls(folder, digits):
         "switch_to_digits": lambda each: each.switch_to_digits(),
         "confirm_digits": lambda each: each.confirm_digits(digits),
         "switch_to_password": lambda each: each.switch_to_password(PASSWORD),
-        "disable": lambda each: each.disable(delete_copies=True),
+        "disable": lambda each: each.disable(delete_copies=True, delete_vault_key=True),
         "close": lambda each: each.close(),
     }
 

@@ -114,6 +114,5 @@ def test_the_product_restores_a_backup_of_the_second_client(person: Person) -> N
         backup.restore(person.folder / "new phone")
         assert seen(person.folder / "new phone") == seen(person.messages)
         assert backup.create([person.messages]).generation == 2
-        backup.forget("format-1")  # otherwise the record stays for that device
-        backup.disable(delete_copies=False)
+        backup.disable(delete_copies=False, delete_vault_key=True)
     assert second.status()["state"] == "none"

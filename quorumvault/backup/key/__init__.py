@@ -15,6 +15,6 @@ Each operation is a sequence of steps, and each step is durable before the next 
   change by writing the note `moved` to the storage. If the old key leaked, erase its backups. After
   a kill, the next call continues with the same new key. The old key stays valid until `current`
   changes.
-- Disable: record the operation, delete the backups if asked, delete the vault's record if no other
-  device may need it, and empty the slots. After a kill, the next call backs up as before.
+- Disable: record the operation, delete the backups if asked, delete the vault's record if asked
+  for that too, and empty the slots. After a kill, the next call backs up as before.
 """

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final, Literal, TypeAlias
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from quorumvault.backup.format.keys import KeyFolder
 from quorumvault.storage.messages import Message, Remedy
@@ -86,7 +86,7 @@ class Disable(Struct, frozen=True, forbid_unknown_fields=True, tag="disabling"):
         vault: the vault may have a record of this device.
         registration: the registration id of that record, if known.
         former: the change that was unfinished before.
-        shared: other devices may need the record, so it stays.
+        keeps_record: the user has not asked to delete that record. Each repeated call sets it anew.
         cleared: only this device is left to erase.
 
     """
@@ -96,7 +96,7 @@ class Disable(Struct, frozen=True, forbid_unknown_fields=True, tag="disabling"):
     vault: bool
     registration: str | None
     former: Enable | ChangePassword | SwitchToDigits | NewKey | None = None
-    shared: bool = False
+    keeps_record: bool = field(default=False, name="shared")
     cleared: bool = False
 
 

@@ -7,9 +7,7 @@ file has mode 0600, like all others here.
 
 The folder contains `profile.json`, `series.json`, `cache/`, `vault.json` (the SDK's state file),
 `failed-call.json`, `lock` and, with `FileKeyStore`, `key.current` and `key.next`. Names that begin
-with `app-` are reserved for the app. The empty file `used-elsewhere` means that another storage or
-disk has backups under this key. It is not a field of the profile, because earlier versions refuse
-unknown fields.
+with `app-` are reserved for the app.
 """
 
 from __future__ import annotations
@@ -30,7 +28,6 @@ from quorumvault.backup.key.former_keys import Link  # noqa: TC001 - the same
 from quorumvault.backup.key.lock_state import LastAnswer  # noqa: TC001 - the same
 from quorumvault.backup.key.verifier import Verifier  # noqa: TC001 - the same
 from quorumvault.errors import StateFileError
-from quorumvault_engines import durable_file
 from quorumvault_engines.text import shell_word
 
 if TYPE_CHECKING:
@@ -98,17 +95,6 @@ class DeviceProfile:
         self.folder = folder
         self.vault_file = folder / VAULT_FILE
         self._profile = folder / "profile.json"
-        self.used_elsewhere = folder / "used-elsewhere"
-
-    def set_used_elsewhere(self, *, used: bool) -> None:
-        """Create or remove the file `used-elsewhere` durably; raises DeviceStateError."""
-        try:
-            if used:
-                _files.replace_file(self.used_elsewhere, b"")
-            else:
-                durable_file.remove_file(self.used_elsewhere)
-        except OSError as error:
-            raise DeviceStateError(f"cannot write {error.filename}: {error.strerror}") from error
 
     def forget_unused_vault(self) -> None:
         """Remove the state of a vault that was only looked at, so that another may be chosen."""

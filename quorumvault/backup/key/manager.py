@@ -305,23 +305,23 @@ class KeyManager(KeySteps):
             self.key(profile)
         return self._save(profile, change=change.former)
 
-    def plan_disable(self, profile: Profile, *, delete_copies: bool) -> Disable:
+    def plan_disable(self, profile: Profile, *, delete_copies: bool, keeps_record: bool) -> Disable:
         """Work out what disabling backups must delete, without changing anything."""
         change = profile.change
         if isinstance(change, Disable):
-            return replace(change, delete_copies=delete_copies)
+            return replace(change, delete_copies=delete_copies, keeps_record=keeps_record)
         if profile.mode == "off" and change is None:
             raise NotEnabled("backups are off on this device already")
         next_id = change.key_id if isinstance(change, Enable | NewKey) else None
         key_ids = [key_id for key_id in (profile.key_id, next_id) if key_id is not None]
         folders = (*map(folder_of, key_ids), *profile.old_folders)
         in_vault = profile.mode == "password" or may_be_in_vault(change)
-        return Disable(delete_copies, folders, in_vault, profile.registration, former=change)
+        return Disable(delete_copies, folders, in_vault, profile.registration, change, keeps_record)
 
     def begin_disable(self, change: Disable) -> Disable:
-        """Save the change; if the vault is unreachable, fail before any backup is deleted."""
+        """Save the change; if a needed vault is unreachable, fail before any backup is deleted."""
         profile = self._save(self._device.load(), change=change)
-        if change.vault and change.delete_copies and not change.shared:
+        if change.vault and change.delete_copies and not change.keeps_record:
             status = self._vault.confirmed_status(required=False)
             if status.registration_id is not None and self._is_ours(profile, status):
                 change = replace(change, registration=status.registration_id.hex())

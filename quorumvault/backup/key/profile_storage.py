@@ -76,10 +76,7 @@ class ProfileStorage:
         return self._url or profile.storage, options
 
     def settings(self) -> dict[str, object]:
-        """Record a change of storage, and return the fields that the profile needs for this one."""
-        profile = self._device.load()
-        if profile.generation and not self.is_saved(profile):
-            self._device.set_used_elsewhere(used=True)
+        """The fields that the profile needs for this storage."""
         settings = {"storage": self._url, "storage_options": self._options}
         return {name: value for name, value in settings.items() if value is not None}
 

@@ -16,7 +16,7 @@ vault, because the change may be years old, and the password in use on another d
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
 from msgspec.structs import replace
 
@@ -52,6 +52,9 @@ if TYPE_CHECKING:
     from quorumvault.backup.key.device_profile import DeviceProfile
     from quorumvault.backup.key.key_store import KeyStore, Slot
     from quorumvault.backup.key.lazy_vault import LazyVault
+
+RecordOutcome: TypeAlias = Literal["deleted", "none", "others", "kept"]
+"""The vault's record was deleted, did not exist, holds another device's key, or was left alone."""
 
 
 class KeySteps:
@@ -129,7 +132,7 @@ class KeySteps:
             self._store.erase("next")  # a call was killed before it saved its change
             return profile
         if isinstance(change, Disable) and profile.mode == "off":
-            if change.cleared or change.shared or not change.vault or self._is_vault_empty():
+            if change.cleared or change.keeps_record or not change.vault or self._is_vault_empty():
                 self.erase_device()  # this loses nothing, so the user need not confirm it
             return self._device.load()
         if change == SwitchToDigits(confirmed=True) and (
@@ -149,16 +152,15 @@ class KeySteps:
         return self._device.load()
 
     def _is_vault_empty(self) -> bool:
-        """Whether an interrupted deletion is known to have nothing left to delete."""
-        if not self._vault.configured or self._vault.has_pending_registration():
-            return False
-        try:
+        """Whether the vault is known to have nothing left to delete."""
+        with contextlib.suppress(Exception):  # the app's functions open the vault and make tokens
             return (
-                self._vault.open().status(timeout_s=ASK_TIMEOUT_S).registration_id is None
+                self._vault.configured
+                and not self._vault.has_pending_registration()
+                and self._vault.open().status(timeout_s=ASK_TIMEOUT_S).registration_id is None
                 and self._vault.confirmed_status(required=False).registration_id is None
             )
-        except VaultError:
-            return False
+        return False
 
     def _has_deletion_succeeded(self, profile: Profile) -> bool:
         """Ask on behalf of a backup, but only while the deletion's outcome is unknown.
@@ -320,7 +322,8 @@ class KeySteps:
         if profile.mode != "password" and not leaves_password(profile.change):
             raise AlreadyEnabled(
                 "the vault already holds a key for this account, and a new registration would"
-                " destroy it: recover it with its password, or confirm that it may be replaced"
+                " destroy it: recover it with its password to make backups with it, or confirm that"
+                " it may be replaced"
             )
         # A former key may be replaced too, because the current key can decrypt it.
         if not self._is_ours(profile, status, or_former=True):
@@ -384,7 +387,7 @@ class KeySteps:
             self._save(profile, change=None)
             self._store.erase("next")
 
-    def _delete_record(self, registration: str | None) -> Literal["deleted", "none", "others"]:
+    def _delete_record(self, registration: str | None) -> RecordOutcome:
         """Delete the vault's record if it is ours; returns what was found."""
         vault = self._vault.open()
         if self._vault.has_pending_registration():  # it could become active after the deletion
@@ -404,14 +407,17 @@ class KeySteps:
         vault.delete(only=status.registration_id)
         return "deleted"
 
-    def end_disable(self, change: Disable) -> bool:
-        """Delete the vault's record unless shared, then the key; True if a record was deleted."""
+    def end_disable(self, change: Disable) -> RecordOutcome:
+        """Delete the vault's record if the user has asked for that, and then this device's key."""
         self.update(change=change)
-        ours = change.vault and not change.shared
-        deleted = ours and self._delete_record(change.registration) == "deleted"
+        record: RecordOutcome = "none"
+        if change.vault and not change.keeps_record:
+            record = self._delete_record(change.registration)
+        elif change.vault and not self._is_vault_empty():
+            record = "kept"
         self.update(change=replace(change, cleared=True))
         self.erase_device()
-        return deleted
+        return record
 
     def erase_device(self) -> None:
         """Delete the keys, and all that the profile knows."""
@@ -419,7 +425,6 @@ class KeySteps:
         self._store.erase("next")
         self.failed_call.remove()
         erase_series(self._device.folder)
-        self._device.set_used_elsewhere(used=False)
         self._device.save(Profile())
 
     def update(self, **changes: object) -> None:

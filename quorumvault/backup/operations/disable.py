@@ -5,7 +5,8 @@ A call can be interrupted anywhere and repeated, because it keeps this order:
 1. List the storage, make a plan, and save in the profile that backups are being turned off.
 2. If backups are to be deleted, list the storage again, and make a new plan from both listings.
 3. Delete the manifests, and then the folders of the keys.
-4. Delete the vault's record, and last the device's key, which the earlier steps need.
+4. Delete the vault's record if the user has asked for that, and last the device's key, which the
+   earlier steps need.
 """
 
 from __future__ import annotations
@@ -14,8 +15,6 @@ import dataclasses
 import threading
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
-
-from msgspec.structs import replace
 
 from quorumvault.backup.catalog import list_folders
 from quorumvault.backup.errors import FutureVersion, StorageError, StorageUnreachable
@@ -33,6 +32,7 @@ from quorumvault.storage.messages import Message, Remedy
 if TYPE_CHECKING:
     from quorumvault.backup.key.copies import Owners
     from quorumvault.backup.key.device_profile import Profile
+    from quorumvault.backup.key.steps import RecordOutcome
     from quorumvault.backup.operations.disable_plan import DisablePlan
     from quorumvault.backup.operations.parts import Parts
 
@@ -40,14 +40,20 @@ LOOK_AGAIN_S: Final = 60.0
 """How long to wait before listing a remote storage again, prior to deleting a key's folder. The
 first listing may have been outdated, and missed another device's first backup."""
 
+WHY_KEPT: Final[dict[RecordOutcome, str]] = {
+    "kept": "The key is still in the vault, and the password still recovers it.",
+    "others": "The vault's key was not deleted, because another device has changed it or its"
+    " password.",
+}
+
 
 @dataclass(frozen=True, slots=True)
 class Disabled:
     """The result of turning backups off.
 
     Attributes:
-        record_deleted: whether the key was deleted from the vault. False if the device used digits,
-            if other devices may need the record, or if the record holds another device's key.
+        record_deleted: whether the key was deleted from the vault. If the vault still has one, the
+            notice `record-kept` says so.
         removed_objects: number of objects deleted from the storage.
         kept: folders that remain in the storage. Once the key is deleted from the vault, only the
             64 digits open them.
@@ -63,58 +69,22 @@ class Disabled:
     notices: tuple[Notice, ...] = ()
 
 
-def disable(parts: Parts, *, delete_copies: bool, stop: threading.Event | None) -> Disabled:
+def disable(
+    parts: Parts, *, delete_copies: bool, delete_vault_key: bool, stop: threading.Event | None
+) -> Disabled:
     """Turn backups off; see `Backup.disable`. The caller holds the lock of the profile."""
     profile, manager = parts.device.load(), parts.manager
-    change = manager.plan_disable(profile, delete_copies=delete_copies)
+    change = manager.plan_disable(
+        profile, delete_copies=delete_copies, keeps_record=not delete_vault_key
+    )
     if change.cleared and manager.stored_keys() is None:  # only the last step was interrupted
-        manager.erase_device()
-        return Disabled(record_deleted=False, removed_objects=0, kept=())
+        return _end(parts, change, kept=())
     try:
         owners = _owners(parts, change)
         stored_folders = _stored_folders(parts, change)
     except (StorageError, FutureVersion) as error:
-        return _disable_without_storage(parts, change, error)
-
-    lacks_own_backups = _lacks_own(parts, owners, change)
-    is_repeated = isinstance(profile.change, Disable)
-    if lacks_own_backups and not is_repeated:  # the interrupted call may have deleted them
-        parts.device.set_used_elsewhere(used=True)
-    facts = DisableFacts(
-        delete_copies=delete_copies,
-        may_have_record=change.vault,
-        stored_folders=stored_folders,
-        other_devices=owners.others,
-        used_elsewhere=parts.device.used_elsewhere.exists(),
-        lacks_own_backups=lacks_own_backups,
-    )
-    plan = plan_deletion(facts)
-    change = manager.begin_disable(replace(change, shared=plan.keeps_record))
-
-    removed = 0
-    if plan.deletes_own_manifests:
-        profile = parts.device.load()
-        if plan.deletes_key_folders:
-            _wait_for_late_listings(parts, stop or threading.Event())
-        # This second decision is a safeguard. Another device's first backup may show only now, and
-        # then both the folders and the record have to stay. Any listing may be outdated, so a
-        # device counts if either one shows it.
-        owners = _owners(parts, change)
-        seen = tuple(dict.fromkeys((*facts.other_devices, *owners.others)))
-        facts = dataclasses.replace(facts, other_devices=seen)
-        plan = plan_deletion(facts)
-        removed = _delete_copies(parts, profile, change, owners.own, plan)
-
-    record_deleted = manager.end_disable(replace(change, shared=plan.keeps_record))
-    kept = () if plan.deletes_key_folders else stored_folders
-    return Disabled(record_deleted, removed, kept, facts.other_devices, plan.notices)
-
-
-def _disable_without_storage(
-    parts: Parts, change: Disable, error: StorageError | FutureVersion
-) -> Disabled:
-    """It is unknown which devices have backups, so only this device's key may be deleted."""
-    if change.delete_copies:
+        if not delete_copies:
+            return _end(parts, change, kept=change.folders)
         message = Message(
             error,
             ". Backups are still on; if that storage is gone for good, turn them off and keep"
@@ -122,9 +92,49 @@ def _disable_without_storage(
             Remedy("keep-copies"),
         )
         raise type(error)(message) from error
-    parts.manager.end_disable(replace(change, shared=True))
-    notices = (_not_asked(error),) if change.vault else ()
-    return Disabled(record_deleted=False, removed_objects=0, kept=change.folders, notices=notices)
+
+    facts = DisableFacts(
+        delete_copies=delete_copies,
+        stored_folders=stored_folders,
+        other_devices=owners.others,
+        lacks_own_backups=_lacks_own(parts, owners, change),
+    )
+    plan = plan_deletion(facts)
+    change = manager.begin_disable(change)
+
+    removed = 0
+    if plan.deletes_own_manifests:
+        profile = parts.device.load()
+        if plan.deletes_key_folders:
+            _wait_for_late_listings(parts, stop or threading.Event())
+        # This second decision is a safeguard. Another device's first backup may show only now, and
+        # then the folders have to stay. Any listing may be outdated, so a device counts if either
+        # one shows it.
+        owners = _owners(parts, change)
+        seen = tuple(dict.fromkeys((*facts.other_devices, *owners.others)))
+        facts = dataclasses.replace(facts, other_devices=seen)
+        plan = plan_deletion(facts)
+        removed = _delete_copies(parts, profile, change, owners.own, plan)
+
+    ended = _end(parts, change, kept=() if plan.deletes_key_folders else stored_folders)
+    notices = (*plan.notices, *ended.notices)
+    return dataclasses.replace(
+        ended, removed_objects=removed, others=facts.other_devices, notices=notices
+    )
+
+
+def _end(parts: Parts, change: Disable, kept: tuple[str, ...]) -> Disabled:
+    """Take the last step, and tell the user if the vault still has a key."""
+    record = parts.manager.end_disable(change)
+    if record not in WHY_KEPT:
+        return Disabled(record == "deleted", 0, kept)
+    message = Message(
+        WHY_KEPT[record],
+        " If no password is to open any backup of this account, in any storage, delete the record",
+        Remedy("delete-record", "."),
+    )
+    notices = (Notice("record-kept", message),)
+    return Disabled(record_deleted=False, removed_objects=0, kept=kept, notices=notices)
 
 
 def _wait_for_late_listings(parts: Parts, stop: threading.Event) -> None:
@@ -206,13 +216,3 @@ def _delete_copies(
 def _key_ids(profile: Profile, change: Disable) -> list[str]:
     """The ids of the current key and of the next one."""
     return [name.partition("-")[2] for name in change.folders if name not in profile.old_folders]
-
-
-def _not_asked(error: Exception) -> Notice:
-    message = Message(
-        "The vault keeps the key, and the password still opens the backups, because it is unknown"
-        " whether other devices need it: ",
-        error,
-        ". To delete it, recover the key and disable backups again when the storage answers.",
-    )
-    return Notice("record-kept", message)

@@ -415,6 +415,14 @@ def disable(
         bool,
         typer.Option("--keep-copies", help="Leave the backups in the storage."),
     ] = False,
+    delete_vault_key: Annotated[
+        bool,
+        typer.Option(
+            "--delete-vault-key",
+            help="Also delete the key in the vault. No password will open any backup of this"
+            " account, in any storage.",
+        ),
+    ] = False,
     cancel: Annotated[
         bool, typer.Option("--cancel", help="Cancel an interrupted `backup disable`.")
     ] = False,
@@ -422,9 +430,10 @@ def disable(
 ) -> None:
     """Turn backups off, and delete the key from this device.
 
-    The key is also deleted from the vault, unless other devices need it.
+    The vault keeps the key, unless you give --delete-vault-key or answer the question about it.
     """
     _at_most_one(options, delete_copies=delete_copies, keep_copies=keep_copies, cancel=cancel)
+    _at_most_one(options, delete_vault_key=delete_vault_key, cancel=cancel)
 
     from quorumvault.cli.backup import devices
 
@@ -432,5 +441,8 @@ def disable(
         devices.cancel_disable(options)
         return
     devices.disable(
-        options, delete_copies=delete_copies if delete_copies or keep_copies else None, yes=yes
+        options,
+        delete_copies=delete_copies if delete_copies or keep_copies else None,
+        delete_vault_key=delete_vault_key,
+        yes=yes,
     )

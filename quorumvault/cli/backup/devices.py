@@ -9,6 +9,7 @@ import typer
 from quorumvault.backup.errors import NotEnabled
 from quorumvault.cli.backup import last_run, prompts
 from quorumvault.cli.backup.errors import Refused
+from quorumvault.cli.backup.options import refuse_unused
 from quorumvault.cli.backup.output import as_dict, plural, say_some
 from quorumvault.cli.backup.session import (
     CONTINUES,
@@ -17,16 +18,15 @@ from quorumvault.cli.backup.session import (
     storage_folder,
 )
 from quorumvault.cli.exits import Exit
-from quorumvault.cli.terminal import can_ask, choose, say
+from quorumvault.cli.terminal import can_ask, choose, confirm, say
 
 if TYPE_CHECKING:
     from quorumvault.cli.backup.options import BackupVaultOptions
 
-UNREADABLE: Final = (
-    "Unless other devices may need it, the key is deleted in the vault too, and no password opens"
-    " them again."
+CONSEQUENCE: Final = (
+    "Without the key in the vault, no password will open any backup of this account, in any"
+    " storage."
 )
-NEEDS_DIGITS: Final = "They can be opened only with the 64 digits."
 
 
 def cancel_disable(options: BackupVaultOptions) -> None:
@@ -45,32 +45,33 @@ def cancel_disable(options: BackupVaultOptions) -> None:
             session.report_lock(after.lock)
 
 
-def disable(options: BackupVaultOptions, *, delete_copies: bool | None, yes: bool) -> None:
-    """Delete the key, and the backups in the storage if the user wants that."""
+def disable(
+    options: BackupVaultOptions, *, delete_copies: bool | None, delete_vault_key: bool, yes: bool
+) -> None:
+    """Delete this device's key. Its backups and the vault's key go only if the user wants that."""
     with open_session(options, CONTINUES) as session:
         before = session.backup.status()
         if before.mode == "off" and before.unfinished is None:
             raise NotEnabled("backups are off on this device already")
-        kept = NEEDS_DIGITS if before.mode == "digits" else UNREADABLE
-        delete = delete_copies
-        if delete is None:
-            if not can_ask():
-                raise typer.BadParameter(
-                    "there is no terminal to ask about the stored backups:"
-                    " give --delete-copies or --keep-copies"
-                )
-            say("What is to happen to the backups of this device in the storage?")
-            say("  delete  Delete them.")
-            say(f"  keep    Keep them. {kept}")
-            delete = choose("Which", ["delete", "keep"]) == "delete"
-        elif not delete:
-            say(f"The backups in the storage stay. {kept}")
-        prompts.require_yes("Disable backups, and delete the key permanently?", yes=yes)
-        if before.mode == "password":
+        if before.mode == "digits" and before.unfinished is None:
+            refuse_unused("64 digits protect the key", delete_vault_key=delete_vault_key)
+        delete = _ask_about_copies() if delete_copies is None else delete_copies
+        if before.mode == "digits":
+            say("The backups that stay can be opened only with the 64 digits.")
+        if delete_vault_key:
+            say(CONSEQUENCE, style="yellow")
+        elif before.mode == "password":
+            # If the vault has lost the key, this device may have the last copy.
+            session.report_lock(session.backup.status(ask_vault=True).lock)
+            if can_ask() and not yes:
+                say(CONSEQUENCE, style="yellow")
+                delete_vault_key = confirm("Delete the key in the vault too?")
+        prompts.require_yes("Disable backups, and delete the key from this device?", yes=yes)
+        if before.mode == "password" and delete_vault_key:
             check_vault_options(session)
         if delete and storage_folder(session.settings) is None:
             say("Looking for backups of other devices; this can take a minute …")
-        ended = session.backup.disable(delete_copies=delete)
+        ended = session.backup.disable(delete_copies=delete, delete_vault_key=delete_vault_key)
         last_run.erase(session.profile)
         vault = ", the key in the vault" if ended.record_deleted else ""
         removed = f", {plural(ended.removed_objects, 'object')} in the storage"
@@ -78,3 +79,14 @@ def disable(options: BackupVaultOptions, *, delete_copies: bool | None, yes: boo
         text = f"Backups are off. Deleted: the key on this device{vault}{copies}."
         session.report(as_dict(ended), text)
         say_some(ended.notices)
+
+
+def _ask_about_copies() -> bool:
+    """Whether the user wants this device's backups to be deleted."""
+    if not can_ask():
+        raise typer.BadParameter(
+            "there is no terminal to ask about the stored backups:"
+            " give --delete-copies or --keep-copies"
+        )
+    say("What is to happen to the backups of this device in the storage?")
+    return choose("Which", ["delete", "keep"]) == "delete"

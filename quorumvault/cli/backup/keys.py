@@ -355,7 +355,7 @@ def _hints(session: Session) -> list[str]:
 
 
 def _may_replace(session: Session, *, replace: bool) -> bool:
-    """Whether the vault may destroy the key of another device's backup.
+    """Whether the vault may destroy the key that it holds for other backups.
 
     Returns:
         False when there is no such key.
@@ -364,22 +364,23 @@ def _may_replace(session: Session, *, replace: bool) -> bool:
         return True
     with session.vault() as vault:
         seen = vault.status()
-    if seen.mine or seen.state not in {"active", "exhausted"}:
+    is_repeat = seen.mine and session.backup.status().unfinished is not None
+    if is_repeat or seen.state not in {"active", "exhausted"}:
         return False
     warning = (
-        "the vault has a key for this account already, of a former or another device; a new key"
-        " destroys it, and its backup can never be opened again"
+        "the vault has a key for this account already, from earlier backups or another device; a"
+        " new key destroys it, and no password will open its backups again, in any storage"
     )
     if not can_ask():
         raise Refused(
-            f"{warning}. To restore that backup: `quorumvault backup restore`; to share its key:"
-            " `quorumvault backup recover`; to continue: --replace",
+            f"{warning}. To turn backups on with that key and its password: `quorumvault backup"
+            " recover`; to restore files: `quorumvault backup restore`; to destroy it: --replace",
             Exit.CONFLICT,
             "key-in-vault",
         )
     say(f"{warning[0].upper()}{warning[1:]}.", style="yellow")
-    say("To restore that backup first, run `quorumvault backup restore`.")
-    say("To back up this device with the same key, run `quorumvault backup recover`.")
+    say("To turn backups on with that key and its password, run `quorumvault backup recover`.")
+    say("To restore files first, run `quorumvault backup restore`.")
     if not confirm("Destroy it?"):
         raise Failure("nothing was changed", Exit.CANCELLED)
     return True

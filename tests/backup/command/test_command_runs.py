@@ -129,7 +129,9 @@ def test_an_interrupted_disable_is_finished_or_cancelled_only_by_disable(vault_s
     vault_shell.ok("create", str(vault_shell.files))
     assert vault_shell.fails("disable", "--cancel")[0] == Exit.CONFLICT
     vault_shell.served.vault.down = {1, 2, 3, 4, 5}
-    code, _ = vault_shell.fails("disable", "--delete-copies", "--yes", "--timeout", "10")
+    code, _ = vault_shell.fails(
+        "disable", "--delete-copies", "--delete-vault-key", "--yes", "--timeout", "10"
+    )
     assert code in {Exit.CONNECTION, Exit.TIMEOUT}
     vault_shell.served.vault.down = set()
     made = vault_shell.run("create", text=True)
@@ -346,6 +348,7 @@ def test_options_that_exclude_each_other_are_refused(shell):
     for arguments in (
         ("enable", "--key", "--password"),
         ("disable", "--delete-copies", "--keep-copies"),
+        ("disable", "--delete-vault-key", "--cancel"),
     ):
         result = shell.run(*arguments)
         assert result.exit_code == Exit.USAGE

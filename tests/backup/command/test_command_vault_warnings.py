@@ -44,7 +44,9 @@ def test_backups_warn_of_an_interrupted_switch_until_it_is_ended(enabled, ending
 
 
 @pytest.mark.parametrize("output", ["text", "json"])
-@pytest.mark.parametrize("command", ["backup disable --keep-copies", "record delete"])
+@pytest.mark.parametrize(
+    "command", ["backup disable --keep-copies --delete-vault-key", "record delete"]
+)
 @pytest.mark.sample(1)
 def test_a_warning_of_the_sdk_reaches_the_user(enabled, command, output):
     enabled.served.vault.interfere = lambda call, answer: answer() if call.node == 1 else None

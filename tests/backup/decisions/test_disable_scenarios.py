@@ -36,7 +36,7 @@ def killed_in(user, owner, method):
 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
         patch.setattr(owner, method, kill)
-        user.phone().disable(delete_copies=True)
+        user.phone().disable(delete_copies=True, delete_vault_key=True)
 
 
 @scenario
@@ -98,7 +98,7 @@ def another_device_appears_during_the_wait(user):
 
 @scenario
 def another_device_is_gone_at_the_second_listing(user):
-    """That listing may be the outdated one, so the folder and the record must stay."""
+    """That listing may be the outdated one, so the folder must stay."""
     with_another_device_in_a_remote_storage(user)
     user.after_begin = lambda: [path.unlink() for path in user.storage.glob("*/*/*02-*")]
 
@@ -107,18 +107,6 @@ def another_device_is_gone_at_the_second_listing(user):
 def cancelled_during_the_wait(user):
     alone_in_a_remote_storage(user)
     user.during_wait = user.stop.set
-
-
-@scenario
-def used_another_storage(user):
-    alone(user)
-    user.phone()._parts.device.set_used_elsewhere(used=True)
-
-
-@scenario
-def used_another_storage_and_has_another_device(user):
-    used_another_storage(user)
-    join(user)
 
 
 @scenario
@@ -171,12 +159,12 @@ def test_the_result_and_the_requests_are_as_recorded(
     begin, end = KeyManager.begin_disable, KeyManager.end_disable
 
     def begin_disable(manager, change):
-        transcript.note(f"=> begin, shared: {change.shared}")
+        transcript.note(f"=> begin, keeps the record: {change.keeps_record}")
         user.after_begin()
         return begin(manager, change)
 
     def end_disable(manager, change):
-        transcript.note(f"=> end, shared: {change.shared}")
+        transcript.note(f"=> end, keeps the record: {change.keeps_record}")
         return end(manager, change)
 
     monkeypatch.setattr(KeyManager, "begin_disable", begin_disable)
@@ -187,7 +175,8 @@ def test_the_result_and_the_requests_are_as_recorded(
         phone._parts.storage.open().folder = None
     with transcript.requests():
         try:
-            done = phone.disable(delete_copies=copies == "delete", stop=user.stop)
+            erases = copies == "delete"
+            done = phone.disable(delete_copies=erases, delete_vault_key=erases, stop=user.stop)
             transcript.note(f"=> record deleted: {done.record_deleted}, others: {done.others}")
             transcript.note(f"=> removed: {done.removed_objects}, kept: {done.kept}")
             for notice in done.notices:

@@ -98,7 +98,7 @@ def test_disabling_through_a_wrapper_deletes_the_key(tmp_path, served, wrapper):
 
     with Backup(tmp_path / "copies", tmp_path / "phone", vault=make) as app:
         app.enable_with_password(PASSWORD)
-        assert app.disable(delete_copies=True).record_deleted
+        assert app.disable(delete_copies=True, delete_vault_key=True).record_deleted
     assert served.vault.active is None
 
 

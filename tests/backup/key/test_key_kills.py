@@ -382,12 +382,12 @@ def test_a_new_key_by_digits_never_leaves_a_backup_inaccessible(sampled_sweep):
 def test_an_interrupted_disable_is_finished_only_by_another_disable(sweep, delete_copies):
     ends = set()
     for user, step in sweep.each(
-        by_password, lambda phone: phone.disable(delete_copies=delete_copies)
+        by_password, lambda phone: phone.disable(delete_copies=delete_copies, delete_vault_key=True)
     ):
         after = user.phone().finish()
         ends.add((after.mode, after.disabling))
         if after.mode == "password":
-            user.phone().disable(delete_copies=delete_copies)
+            user.phone().disable(delete_copies=delete_copies, delete_vault_key=True)
         assert user.phone().status().unfinished is None, step
         assert (user.key(), user.next_key()) == (None, None), step
         assert user.vault.record.active is None, step
@@ -400,7 +400,7 @@ def test_an_interrupted_disable_is_finished_only_by_another_disable(sweep, delet
 def test_backups_continue_after_an_interrupted_disable_which_can_be_abandoned(sweep, delete_copies):
     kept = 0
     for user, step in sweep.each(
-        by_password, lambda phone: phone.disable(delete_copies=delete_copies)
+        by_password, lambda phone: phone.disable(delete_copies=delete_copies, delete_vault_key=True)
     ):
         if not user.phone().status().disabling or user.key() is None:
             continue
@@ -437,7 +437,7 @@ def test_abandoning_a_disable_brings_back_the_unfinished_new_key(workdir):
     user.vault.down = {1, 2, 3, 4, 5}
     for call in (
         lambda phone: phone.new_key([user.data], password=OTHER_PASSWORD),
-        lambda phone: phone.disable(delete_copies=True),
+        lambda phone: phone.disable(delete_copies=True, delete_vault_key=True),
     ):
         with pytest.raises(vault_errors.Unavailable):
             call(user.phone())
@@ -464,7 +464,7 @@ def test_an_interrupted_enabling_can_be_disabled_and_leaves_nothing(sampled_swee
         if status.mode == "off" and status.unfinished is None:
             user.phone().finish()
         else:
-            user.phone().disable(delete_copies=True)
+            user.phone().disable(delete_copies=True, delete_vault_key=True)
         assert (user.key(), user.next_key()) == (None, None), step
         assert user.vault.record is None or user.vault.record.active is None, step
 

@@ -19,7 +19,9 @@ FALSE_KEY = b"f" * 32
 READS, LOGINS = ("GET /v1/record",), ("POST /v1/attempts",)
 DELETIONS = {
     "switch": lambda phone, _: not phone.confirm_digits(phone.switch_to_digits()).others,
-    "disable": lambda phone, _: phone.disable(delete_copies=True).record_deleted,
+    "disable": lambda phone, _: (
+        phone.disable(delete_copies=True, delete_vault_key=True).record_deleted
+    ),
 }
 WRITES = DELETIONS | {
     "change": lambda phone, _: phone.change_password(OTHER_PASSWORD),
@@ -126,7 +128,7 @@ def test_disabling_waits_only_once_for_a_second_status_that_does_not_come(user, 
         user.phone(name).recover_with_password(PASSWORD)
     user.phone(name).create([user.data])
     user.vault.interfere = lambda call, answer: answer() if call.node == 1 else None
-    assert user.phone(name).disable(delete_copies=True).record_deleted
+    assert user.phone(name).disable(delete_copies=True, delete_vault_key=True).record_deleted
     assert caplog.text.count("No second data center has confirmed which key") == 1
 
 
@@ -143,7 +145,7 @@ def test_disabling_asks_again_if_deleting_the_copies_took_long(user, caplog, mon
     record = user.vault.record
     lie(user.vault, earlier, READS)
     silence_others_until_missed(user.vault, caplog)
-    assert not user.phone().disable(delete_copies=True).record_deleted
+    assert not user.phone().disable(delete_copies=True, delete_vault_key=True).record_deleted
     assert user.vault.record == record
 
 
@@ -152,7 +154,7 @@ def test_disabling_asks_again_before_it_leaves_a_key_in_the_vault(user, shown, c
     lie(user.vault, other_account(user.vault, shown), READS)
     silence_others_until_missed(user.vault, caplog)
     with contextlib.suppress(VaultError):
-        user.phone().disable(delete_copies=True)
+        user.phone().disable(delete_copies=True, delete_vault_key=True)
     assert user.vault.active is None or user.phone().status().unfinished
 
 

@@ -74,6 +74,10 @@ def test_single_values_and_paths_with_a_tilde_work(tmp_path, monkeypatch):
             ("generation", lambda: backup.verify(generation="1")),
             ("at", lambda: backup.verify(at="2026-01-01")),
             ("delete_copies", lambda: backup.disable(delete_copies="no")),
+            (
+                "delete_vault_key",
+                lambda: backup.disable(delete_copies=False, delete_vault_key="no"),
+            ),
             ("replace", lambda: backup.enable_with_password(PASSWORD, replace="no")),
             ("vault", lambda: Backup(None, "~/profile", vault=object())),
         ):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 
 import pytest
@@ -28,72 +27,6 @@ def joined(user, name, password=PASSWORD):
     device = user.phone(name)
     device.recover_with_password(password)
     return device
-
-
-# ---------------------------------------------------------------- the vault's record
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("delete", [False, True])
-@pytest.mark.parametrize("who", ["joined", "joined and backed up", "first"])
-def test_the_record_stays_after_a_change_of_storage(user, phone, who, delete):
-    laptop = joined(user, "laptop")
-    if who != "joined":
-        laptop.create([user.data])
-    moved = user.phone("phone" if who == "first" else "laptop", storage=str(user.root / "other"))
-    moved.create([user.data])
-    ended = moved.disable(delete_copies=delete)
-    assert not ended.record_deleted
-    assert "record-kept" in [notice.code for notice in ended.notices]
-    assert whole(joined(user, "new"))
-
-
-def test_the_record_stays_if_the_other_disk_may_need_it_even_after_an_interruption(
-    user, phone, monkeypatch
-):
-    joined(user, "laptop").create([user.data])
-    first = user.storage.rename(user.root / "first disk")
-    phone.create([user.data], new_disk=True)
-    with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):  # noqa: PT012
-        patch.setattr("quorumvault.backup.operations.disable.delete_key_folder", lambda *_: 1 / 0)
-        phone.disable(delete_copies=True)
-    assert not phone.disable(delete_copies=True).record_deleted
-    shutil.rmtree(user.storage)
-    first.rename(user.storage)
-    assert whole(joined(user, "new"))
-
-
-def test_a_change_of_storage_adds_no_field_that_the_last_release_refuses(user, phone):
-    profile = user.root / "phone/profile.json"
-    before = json.loads(profile.read_text())
-    user.phone(storage=str(user.root / "other")).create([user.data])
-    assert json.loads(profile.read_text()).keys() == before.keys()
-
-
-def test_a_former_storage_is_forgotten_with_the_key(user, phone):
-    moved = user.phone(storage=str(user.root / "other"))
-    moved.create([user.data])
-    moved.disable(delete_copies=True)
-    moved.enable_with_password(OTHER_PASSWORD, replace=True)
-    moved.create([user.data])
-    assert moved.disable(delete_copies=True).record_deleted
-
-
-def test_disable_lists_what_it_deleted(vault_shell):
-    vault_shell.ok("enable", "--account", "alice", "--password-file", "-", typed=f"{PASSWORD}\n")
-    vault_shell.ok("create", str(vault_shell.files))
-    said = vault_shell.run("disable", "--delete-copies", "--yes", text=True).stderr
-    assert "the key on this device, the key in the vault, 4 objects in the storage" in said
-
-
-@pytest.mark.slow
-def test_disable_says_that_the_key_is_still_in_the_vault_and_how_to_delete_it(vault_shell):
-    vault_shell.ok("enable", "--account", "alice", "--password-file", "-", typed=f"{PASSWORD}\n")
-    vault_shell.ok("create", str(vault_shell.files))
-    vault_shell.ok("create", "--storage", str(vault_shell.folder / "other"))
-    told = said(vault_shell.run("disable", "--delete-copies", "--yes", text=True))
-    assert "The key is still in the vault, and the password still recovers it" in told
-    assert "`quorumvault record delete` with the vault's options" in told
 
 
 # ---------------------------------------------------------------- a key that was replaced

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 INTENTIONS = {
     "switch": lambda phone, _: phone.confirm_digits(phone.switch_to_digits()),
-    "disable": lambda phone, _: phone.disable(delete_copies=False),
+    "disable": lambda phone, _: phone.disable(delete_copies=False, delete_vault_key=True),
     "change": lambda phone, _: phone.change_password(OTHER_PASSWORD),
     "new-key": lambda phone, user: phone.new_key([user.data], password=OTHER_PASSWORD),
 }
@@ -81,7 +81,7 @@ def test_a_password_in_use_outlives_the_disabling_of_an_interrupted_enabling(wor
     interrupt(user, "disable")
     assert survives(user, call)
     if user.phone().status().disabling:
-        assert user.phone().disable(delete_copies=False).record_deleted
+        assert user.phone().disable(delete_copies=False, delete_vault_key=True).record_deleted
 
 
 @pytest.mark.parametrize("intention", ["switch", "disable"])
