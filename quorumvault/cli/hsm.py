@@ -101,12 +101,12 @@ def _ask_words() -> list[str]:
     """Ask for each custodian's words, and check them while that person is still at the keyboard."""
     from hsm.errors import WordsWrong
     from hsm.words import parse_share
-    from quorumvault.cli.terminal import ask_hidden, say
+    from quorumvault.cli.terminal import ask_secret, say
 
     say("The first four letters of each word are enough.")
     shares: list[str] = []
     while len(shares) < CUSTODIANS:
-        typed = ask_hidden(f"33 words of custodian {len(shares) + 1} of {CUSTODIANS}")
+        typed = ask_secret(f"33 words of custodian {len(shares) + 1} of {CUSTODIANS}", tabs=True)
         try:
             shares.append(parse_share(typed, "this share", shares))
         except WordsWrong as error:

@@ -1,11 +1,12 @@
-"""Dialogue with the user: messages on stderr, questions, and hidden input."""
+"""Dialogue with the user: messages on stderr, questions, and secrets."""
 
 from __future__ import annotations
 
 import getpass
+import re
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import typer
 
@@ -15,6 +16,10 @@ from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+_PASTE_MARKER: Final = re.compile(r"\x1b\[20[01]~")
+"""A terminal in bracketed-paste mode sends these before and after pasted text."""
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 
 def say(text: str = "", style: str | None = None) -> None:
@@ -72,17 +77,38 @@ def choose(question: str, answers: Sequence[str]) -> str:
             return matching[0]
 
 
-def ask_hidden(question: str) -> str:
-    """Read a secret without showing it; asks again until something is typed."""
+def ask_secret(question: str, *, echo: bool = False, tabs: bool = False, advice: str = "") -> str:
+    """Read a secret without the terminal's own codes. Every typed secret is read here.
+
+    Args:
+        question: the prompt.
+        echo: show what is typed, and accept an empty line.
+        tabs: the secret consists of words or groups, so a tab counts as a space.
+        advice: what to say if the line had paste markers or control characters.
+    """
     while True:
         try:
-            secret = getpass.getpass(f"{question}: ", sys.stderr)
+            typed = ask(question) if echo else getpass.getpass(f"{question}: ", sys.stderr)
         except UnicodeDecodeError:
             raise InputError(
                 "the terminal's encoding is not that of the locale; set both to UTF-8"
             ) from None
-        if secret:
+        secret = _PASTE_MARKER.sub("", typed.replace("\t", " ") if tabs else typed)
+        if has_control := _CONTROL.search(secret):
+            say(
+                "That has a control character, as from an arrow key, so it was not used. Type it"
+                " again.",
+                style="yellow",
+            )
+        if advice and _CONTROL.search(typed):
+            say(advice)
+        if not has_control and (secret or echo):
             return secret
+
+
+def is_typed(source: str | None) -> bool:
+    """Whether a secret comes from the terminal: its option names no file, or `-` on a terminal."""
+    return source is None or (source == "-" and sys.stdin.isatty())
 
 
 def source_path(source: str) -> Path | None:

@@ -41,6 +41,12 @@ Commands and nodes refuse invalid input before they contact the vault or an HSM,
   of the [password](../apps/passwords.md). In a PIN file, white space around the PIN is ignored. If
   the name of either file ends in `.verbatim`, it is read
   [as release 0.1.0 read it](older-releases.md#notes-on-010).
+- A prompt for a secret removes the terminal's markers around pasted text, and asks again if a
+  control character remains. A [password with such codes](../backup/troubleshooting.md#the-right-password-is-refused)
+  must come from a file. On a terminal, `-` as the file of a password or of the digits means the prompt.
+- A command asks before it spends a guess on a typed password that it has just seen refused, or that
+  looks like the 64 digits. `backup` also asks before each of the last three guesses, and `record`
+  before the last one. Without a terminal, those guesses need `--yes`.
 - A file may have up to 1 MiB, and `cluster.json` up to 16 MiB. A key must have no passphrase.
 - You can give a pipe such as `<(pass show vault)` instead of a file. Paths in piped content are
   relative to the working directory. Some inputs are read more than once, so they must be regular

@@ -21,11 +21,12 @@ from quorumvault.cli.backup.qr import qr_lines
 from quorumvault.cli.console import console
 from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.output import one_line
+from quorumvault.cli.passwords import ask_existing, ask_guess
 from quorumvault.cli.terminal import (
-    ask,
-    ask_hidden,
+    ask_secret,
     can_ask,
     confirm,
+    is_typed,
     require_terminal,
     say,
     source_path,
@@ -35,7 +36,7 @@ from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import decode_text, read_bytes, read_password
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
 MAX_GROUPS: Final = 4
 """If more groups are wrong, all digits are typed again."""
@@ -55,6 +56,13 @@ def require_yes(question: str, *, yes: bool) -> None:
         raise Failure("nothing was changed", Exit.CANCELLED)
 
 
+def _file_of(source: str | None, what: str, option: str) -> str | None:
+    """The file with a secret, or `-` for a pipe; None if the user will type it."""
+    if source is None:
+        require_terminal(what, f"{option} FILE or -")
+    return None if is_typed(source) else source
+
+
 # ---------------------------------------------------------------- passwords
 
 
@@ -66,13 +74,12 @@ def new_password(source: str | None, hints: Sequence[str] = ()) -> str | bytes:
         typer.BadParameter, InputError: nobody can be asked, or the file is unusable.
 
     """
-    if source is not None:
-        password = _password_of(source)
+    if (file := _file_of(source, "a new password", "--password-file")) is not None:
+        password = _password_of(file)
         strength.require(password, hints)
         return password
-    require_terminal("a new password", "--password-file FILE or -")
     while True:
-        password = ask_hidden("New password")
+        password = ask_secret("New password")
         found = strength.rate(password, hints)
         _show_strength(found)
         if not found.enough:
@@ -83,7 +90,7 @@ def new_password(source: str | None, hints: Sequence[str] = ()) -> str | bytes:
         except WeakPassword as weak:
             say(one_line(f"{weak}."), style="yellow")
             continue
-        if ask_hidden("Repeat the password") == password:
+        if ask_secret("Repeat the password") == password:
             return password
         say("The passwords differ. Start again:")
 
@@ -98,11 +105,15 @@ def _show_strength(found: strength.Strength) -> None:
 
 
 def current_password(source: str | None) -> str | bytes:
-    """The password for one guess, typed or from a file."""
-    if source is not None:
-        return _password_of(source)
-    require_terminal("the password", "--password-file FILE or -")
-    return ask_hidden("Password")
+    """The password for a check on this device, typed or from a file."""
+    file = _file_of(source, "the password", "--password-file")
+    return ask_existing("Password") if file is None else _password_of(file)
+
+
+def guess(source: str | None, refused: Collection[str | bytes]) -> str | bytes:
+    """The password for one guess, typed or from a file; `refused` has the earlier ones."""
+    file = _file_of(source, "the password", "--password-file")
+    return ask_guess("Password", refused) if file is None else _password_of(file)
 
 
 def confirm_guess(remaining: int, *, yes: bool, shown: bool = False) -> None:
@@ -243,10 +254,9 @@ def read_digits(source: str | None, accept: Callable[[str], object]) -> None:
         typer.BadParameter, InputError: nobody can be asked, or the file is unusable.
 
     """
-    if source is not None:
-        accept(_digits_of(source))
+    if (file := _file_of(source, "the 64 digits", "--digits-file")) is not None:
+        accept(_digits_of(file))
         return
-    require_terminal("the 64 digits", "--digits-file FILE or -")
     say("Type the 64 digits, in one line or several; spaces, punctuation and case do not matter.")
     typed = _ask_digits()
     while True:
@@ -266,7 +276,7 @@ def _ask_digits() -> str:
         question = (
             f"  {len(digits.normalize(text))} so far; the rest, or Return" if text else "Digits"
         )
-        typed = ask(question).strip()
+        typed = ask_secret(question, echo=True, tabs=True).strip()
         if typed:
             text += f"{typed}\n"
         elif text:
@@ -282,7 +292,7 @@ def _ask_again(typed: str, wrong: MistypedDigits) -> str:
     new: dict[int, str] = {}
     for group in groups:
         while not new.get(group):
-            new[group] = ask(f"Group {group} again").strip()
+            new[group] = ask_secret(f"Group {group} again", echo=True, tabs=True).strip()
         if digits.is_complete(new[group]):
             return new[group]  # all digits were typed again
     return digits.retype(typed, new)

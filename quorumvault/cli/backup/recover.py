@@ -197,6 +197,7 @@ def _recover_with_password(session: Session, password_file: str | None, *, yes: 
             f" {held_key.ELSEWHERE}"
         )
     shown = False
+    refused: list[str | bytes] = []
     while True:
         remaining = _guesses(session)
         if remaining is None:
@@ -207,7 +208,7 @@ def _recover_with_password(session: Session, password_file: str | None, *, yes: 
         if not remaining and not _can_repeat(session):
             raise Exhausted(NO_GUESSES)
         prompts.confirm_guess(remaining, yes=yes, shown=shown)
-        password = prompts.current_password(password_file)
+        password = prompts.guess(password_file, refused)
         say("Asking the vault …")
         try:
             session.backup.recover_with_password(password)
@@ -217,6 +218,8 @@ def _recover_with_password(session: Session, password_file: str | None, *, yes: 
                 raise
             say(one_line(f"{wrong}."), style="yellow")
             shown = True
+            if isinstance(wrong, WrongPassword):
+                refused.append(password)
         else:
             return
 

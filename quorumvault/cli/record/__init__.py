@@ -17,6 +17,10 @@ from quorumvault.cli.options import PasswordFile, RecordOptions, Yes, with_optio
 
 app = typer.Typer(no_args_is_help=True)
 
+LastGuess = Annotated[
+    bool, typer.Option("--yes", help="Use the account's last guess without asking.")
+]
+
 
 @app.command()
 @with_options
@@ -58,12 +62,14 @@ def register(
 
 @app.command()
 @with_options
-def recover(options: RecordOptions, password_file: PasswordFile = None) -> None:
+def recover(
+    options: RecordOptions, password_file: PasswordFile = None, yes: LastGuess = False
+) -> None:
     """Recover the backup key with the password. A wrong password costs a guess."""
     with collector.importing():
         from quorumvault.cli.record import work
 
-    work.recover(options, password_file)
+    work.recover(options, password_file, yes=yes)
 
 
 @app.command("change-password")
@@ -74,6 +80,7 @@ def change_password(
     new_password_file: Annotated[
         str | None, typer.Option(help="Read the new password from a file; - is stdin.")
     ] = None,
+    yes: LastGuess = False,
 ) -> None:
     """Change the password of the backup key. A wrong current password costs a guess."""
     if {password_file, new_password_file} == {"-"}:
@@ -82,7 +89,7 @@ def change_password(
     with collector.importing():
         from quorumvault.cli.record import work
 
-    work.change_password(options, password_file, new_password_file)
+    work.change_password(options, password_file, new_password_file, yes=yes)
 
 
 @app.command()

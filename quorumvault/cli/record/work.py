@@ -21,10 +21,18 @@ from quorumvault._protocol.record import was_used
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import TextFormat
 from quorumvault.cli.output import print_json
-from quorumvault.cli.terminal import ask_hidden, confirm_or_cancel, say, source_path
+from quorumvault.cli.passwords import ask_guess
+from quorumvault.cli.terminal import (
+    ask_secret,
+    can_ask,
+    confirm_or_cancel,
+    is_typed,
+    say,
+    source_path,
+)
 from quorumvault.cli.vault_access import disable_core_dumps, report_unused_pins, vault_access
 from quorumvault.cli.vault_errors import exit_code, facts
-from quorumvault.errors import AlreadyRegistered, VaultError
+from quorumvault.errors import AlreadyRegistered, LastGuesses, VaultError
 from quorumvault.vault import Vault  # here, so that the SDK is imported before any secret is read
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from quorumvault_engines.inputs import InputError
@@ -101,36 +109,49 @@ def register(
         key = None if key_file is None else _backup_key(key_file)
         password = _read_password(password_file, "--password-file")
         replacing = replace or _confirm_replacement(vault, options)
-        password = password or _ask_password("Password", confirm=True)
+        password = password or _ask_new_password("Password")
         if abandon and vault.abandon_registration():
             say("The interrupted registration is discarded.")
         say("Registering at three data centers …")
         _print_registered(vault.register(password, key, replace=replacing), options.output)
 
 
-def recover(options: RecordOptions, password_file: str | None) -> None:
+def recover(options: RecordOptions, password_file: str | None, *, yes: bool) -> None:
     """Recover the key with one guess."""
     with _open_vault(options, guess=True) as vault:
-        password = _read_password(password_file, "--password-file") or _ask_password("Password")
-        key = b64u_encode(vault.recover(password))
+        password = _read_password(password_file, "--password-file")
+        _confirm_last_guess(vault, yes=yes)
+        key = b64u_encode(vault.recover(password or ask_guess("Password")))
         if options.output is TextFormat.JSON:
             print_json({"backup_key": key})
         else:
             typer.echo(key)
 
 
-def change_password(options: RecordOptions, old_file: str | None, new_file: str | None) -> None:
+def change_password(
+    options: RecordOptions, old_file: str | None, new_file: str | None, *, yes: bool
+) -> None:
     """Register the same key under another password; the key is not shown."""
     with _open_vault(options, guess=True) as vault:
         old = _read_password(old_file, "--password-file")
         new = _read_password(new_file, "--new-password-file")
+        _confirm_last_guess(vault, yes=yes)
         registered = vault.change_password(
-            old or _ask_password("Current password"),
-            new or _ask_password("New password", confirm=True),
+            old or ask_guess("Current password"), new or _ask_new_password("New password")
         )
         _say_confirmation(registered, "The password is changed")
         if options.output is TextFormat.JSON:
             print_json(_registration_json(registered))
+
+
+def _confirm_last_guess(vault: Vault, *, yes: bool) -> None:
+    """A script that retries an outdated password must not destroy the key."""
+    if yes or vault.status().guesses_remaining != 1:
+        return
+    warning = "1 guess remains, and a wrong password destroys the key permanently"
+    if not can_ask():
+        raise LastGuesses(f"{warning}. If you are sure of the password, give --yes")
+    confirm_or_cancel(f"{warning}. Continue?")
 
 
 def status(options: RecordOptions) -> None:
@@ -261,7 +282,7 @@ def _print_status(seen: RecordStatus, output: TextFormat) -> None:
 
 def _read_password(source: str | None, option: str) -> str | bytes | None:
     """The password in the option's file; None if it will be typed."""
-    if source is None:
+    if source is None or is_typed(source):
         if not sys.stdin.isatty():
             raise typer.BadParameter(f"no terminal to type a password: use {option} FILE or -")
         return None
@@ -273,10 +294,10 @@ def _read_password(source: str | None, option: str) -> str | bytes | None:
     return password
 
 
-def _ask_password(question: str, *, confirm: bool = False) -> str:
+def _ask_new_password(question: str) -> str:
     while True:
-        password = ask_hidden(question)
-        if not confirm or ask_hidden("Repeat the password") == password:
+        password = ask_secret(question)
+        if ask_secret("Repeat the password") == password:
             return password
         say("The passwords differ. Try again.")
 

@@ -171,10 +171,10 @@ def test_it_asks_before_each_of_the_last_guesses_and_says_what_is_lost_after_the
         screen.expect("guesses left: 2")
         assert screen.end() == 0
     with few.at(*restore, columns=300) as screen:
-        for _ in range(2):
+        for number in range(2):
             screen.expect("Try a password now? [y/N]: ")
             screen.type("y")
-            screen.hidden("Password: ", wrong)
+            screen.hidden("Password: ", f"{wrong}-{number}")
         screen.expect("wrong password; all guesses are used, and the vault destroys the key")
         assert screen.end() == 6
     with few.at(*restore, columns=300) as screen:
