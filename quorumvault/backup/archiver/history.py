@@ -194,6 +194,9 @@ class BackupHistory:
         index = ChunkIndex(
             catalog.storage, catalog.keys, [*preferred, *sorted(used - preferred)], checks
         )
+        if replaced := self._replaced_by_others():
+            lasting = self.lists.chunks(*(each for each in backups if each.name not in replaced))
+            index.unusable.update((each.id, each.copy) for each in used - lasting)
         self.damage.avoided.update(filter(parse_chunk_name, catalog.damaged))
         index.unusable.update(filter(None, map(parse_chunk_name, self.damage.avoided)))
         index.refused.update(filter(None, map(parse_chunk_name, self.damage.refused)))
@@ -206,6 +209,22 @@ class BackupHistory:
                 *(each.manifest.reserved for each in backups if not each.manifest.finished)
             )
         return index
+
+    def _replaced_by_others(self) -> set[str]:
+        """The names of the backups that other devices have replaced with a finished one.
+
+        Such a device may be offline, and remove their chunks before it sees the new backup
+        (backup-format.md, Shared chunks).
+        """
+        names: set[str] = set()
+        finished: set[bytes] = set()
+        for backup in self.catalog.backups:
+            series = self.catalog.series_of(backup)
+            if series in finished and backup.name not in self.series.state.backups:
+                names.add(backup.name)
+            if backup.manifest.finished:
+                finished.add(series)
+        return names
 
     def settle_damage(self) -> list[Notice]:
         """After a backup, keep as damaged only what a backup needs and no other copy replaces."""
