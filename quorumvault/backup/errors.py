@@ -32,7 +32,7 @@ class NoBackup(BackupError):
 
 
 class NotInBackup(BackupError):
-    """The backup contains no such file or folder; the message suggests similar names."""
+    """The backup lacks a file or folder; the message names an older backup, or similar names."""
 
 
 class WrongKey(BackupError):

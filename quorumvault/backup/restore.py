@@ -43,6 +43,7 @@ from quorumvault.backup.restorer.leftovers import (
     resume,
 )
 from quorumvault.backup.restorer.notices import Differences, backup_notices, refusal_notices
+from quorumvault.backup.restorer.older import OlderBackups
 from quorumvault.backup.restorer.preflight import Preflight
 from quorumvault.backup.restorer.safe_moves import (
     open_target,
@@ -301,8 +302,10 @@ class _Run:
             self.folder, differences, left_out, staging.folds(), missing=options.missing
         )
         plan.check(entries(differences))
-        if selection.missing() and not any(map(selection.touches, losses.gaps)):
-            raise selection.missing_error(lists.entries(backup, losses.gaps))
+        earlier = OlderBackups(catalog, lists, backup, options, self.controls.stop)
+        if (missing := selection.missing()) and not any(map(selection.touches, losses.gaps)):
+            listed = lists.entries(backup, losses.gaps)
+            raise earlier.missing_error(missing) or selection.missing_error(listed)
         totals = plan.totals(Ticket.of(backup, selection))
         with staging.tree() as descriptor:
             tree = Tree(descriptor, differences, resumed=staging.resumed)
@@ -332,6 +335,8 @@ class _Run:
             losses.find_older(catalog, lists, backup, selection)
             notices += (losses.notice(backup.generation, from_older=options.from_older),)
         notices += refusal_notices(catalog.storage)
+        if options.missing and not (totals.files or differences.counts or losses):
+            notices += earlier.notices()
         older = sorted((losses.files | dict.fromkeys(left_out.paths)).items())
         folders = [entry for entry in lost if isinstance(entry, Folder)]
         return replace(

@@ -32,6 +32,8 @@ class Notice(Advising):
             profile needs attention.
         files-lost, name-not-possible, unfinished-backup, carried-over, newer-backup: A restore is
             incomplete, or did not return the newest data.
+        older-backup: A restore with `missing` found nothing to restore, but an older backup has
+            files that the target lacks.
         files-refused, objects-refused: The storage refused to deliver some objects, which may be
             intact.
         nothing-dropped: A path in `drop` is in no source of this device.

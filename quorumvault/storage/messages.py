@@ -43,8 +43,9 @@ class Remedy:
         select-backup (generation, device): Repeat the call with these arguments. `device` is None
             if there is only one device.
         restore-from-older: Call `restore(from_older=True)`.
-        restore-deleted (generation, path, target): Call `restore(target, generation=generation,
-            only=[path], missing=True)`. `target` is None if the user must choose a folder.
+        restore-deleted (generation, path, target, device): Call `restore(target,
+            generation=generation, device=device, only=[path], missing=True)`. `target` is None if
+            the user must choose a folder. `device` is None if the number is enough.
         restore-path (path): Call `restore(only=[path])`.
         restore-part: Call `restore(only=…)`.
         restore-missing, skip-existing, skip-database: Call `restore(missing=True)`.

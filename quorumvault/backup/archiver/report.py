@@ -266,7 +266,7 @@ class Report:
         them = "their earlier contents" if overwritten else "them"
         return Message(
             f"{what}. Backup {last.generation} has {them} at least until {until}",
-            Remedy("restore-deleted", ".", fields),
+            Remedy("restore-deleted", ".", fields | {"device": None}),
         )
 
 

@@ -31,10 +31,10 @@ def _forget_device(device: str) -> str:
     return f": quorumvault backup forget {'-- ' * device.startswith('-')}{shlex.quote(device)}"
 
 
-def _restore_deleted(generation: int, path: str, target: str | None) -> str:
+def _restore_deleted(generation: int, path: str, target: str | None, device: str | None) -> str:
     into = "NEW-FOLDER" if target is None else _quote(target)
-    only = _quote(path)
-    return f": quorumvault backup restore {into} --at {generation} --missing --only {only}"
+    which = _select_backup(generation, device).removeprefix(": ")
+    return f": quorumvault backup restore {into} {which} --missing --only {_quote(path)}"
 
 
 def _select_backup(generation: int, device: str | None) -> str:

@@ -40,6 +40,23 @@ def test_the_advised_command_restores_only_the_deleted_files_to_their_place(phon
     assert (phone.notes / "a").read_text() == "a"
 
 
+@pytest.mark.parametrize("elsewhere", [False, True])
+def test_a_restore_of_a_deleted_file_gives_the_command_that_brings_it_back(phone, elsewhere):
+    (phone.notes / "a").unlink()
+    phone.ok("create", "--device-name", "phone")
+    arguments = ["restore", str(phone.notes.parent), "--missing", "--only", "Notes/a"]
+    if elsewhere:
+        phone.device("tablet")
+        phone.ok("recover", "--key", "--digits-file", "digits")
+        phone.ok("create", "Photos", "--device-name", "tablet")
+        arguments += ["--device", "phone"]
+    code, error = phone.fails(*arguments)
+    [restore] = commands(error["message"])
+    assert (code, "--device" in restore) == (7, elsewhere)
+    assert phone.ok(*restore)["files"] == 1
+    assert (phone.notes / "a").read_text() == "a"
+
+
 @pytest.mark.slow
 def test_a_source_that_is_excluded_as_a_whole_is_named_every_night(phone):
     phone.ok("create", "--exclude", "Photos")
