@@ -98,7 +98,7 @@ class Conflict(VaultError):
 
 
 class AlreadyRegistered(Conflict):
-    """Another device has registered a key, or `if_absent` was given and a key exists.
+    """The account has a key, and the call was not allowed to replace it.
 
     Attributes:
         registration_id: the 32-byte id of that registration.
@@ -106,11 +106,11 @@ class AlreadyRegistered(Conflict):
     """
 
     def __init__(self, registration_id: bytes, *, if_absent: bool = False) -> None:
-        whose = "" if if_absent else ", which another device registered"
+        which = "" if if_absent else ", and this call might destroy it"
         super().__init__(
-            f"the vault already keeps a key for this account{whose};"
-            " nothing was changed. Recover that key with its password, or register with"
-            " replace=True, which destroys it and makes its backups unreadable"
+            f"the vault already keeps a key for this account{which}; nothing was changed. To keep"
+            " that key, use recover or change_password. To destroy it, which makes its backups"
+            " unreadable, register with replace=True"
         )
         self.registration_id = registration_id
 

@@ -313,16 +313,17 @@ class AsyncVault:
     ) -> Registered[bytes]:
         """Store a backup key under a password.
 
-        This destroys the account's earlier key, so the backups under that key become unreadable. To
-        keep the key, use `change_password`. The old password works until the new one is active.
+        If the account has a key, the call succeeds only if `backup_key` is that key, and `register`
+        or `recover` has returned it with this state. The old password then works until the new one
+        is active.
 
         Args:
             password: text is normalised according to RFC 8265, and bytes are used as they are.
             backup_key: 1 to 995 bytes; by default 32 random bytes.
-            replace: allow replacing a key that was not registered with this state file. A client
-                without a state file replaces any key even without this flag, and logs a warning.
-                But a key that it has just recovered replaces only the registration that it is from.
-            if_absent: never replace a key, even if another device registers at the same time.
+            replace: destroy whichever key the account has, so that its backups become unreadable.
+                Ask the user first. To keep the key, use `change_password`.
+            if_absent: succeed only if the account has no key, not even the same one. The slower of
+                two devices that register at the same time then gets `AlreadyRegistered` too.
 
         Raises:
             AlreadyRegistered: replacing the active key is not allowed; nothing was changed.

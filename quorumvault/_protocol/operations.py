@@ -51,11 +51,10 @@ def register(
     key: bytes | None,
     *,
     replace: bool = False,
-    only_own: bool = False,
     if_absent: bool = False,
 ) -> Flow[Registered]:
     """Register in the current vault; `registration.Consent` explains the keywords."""
-    consent = registration.Consent(replace, only_own, if_absent)
+    consent = registration.Consent(replace, if_absent)
     if mover := (yield from succession.mover_for(session)):
         return (yield from succession.register(mover, password, key, consent))
     return (yield from registration.register(session, password, key, consent))
@@ -106,7 +105,7 @@ def change_password(session: Session, old: Guess, new: bytes) -> Flow[Registered
 def _change_password(session: Session, old: Guess, new: bytes) -> Flow[Registered]:
     yield from registration.prepare(session)  # before a guess is used
     key = yield from _recover(session, old, move=False)
-    return (yield from register(session, new, key, only_own=True))
+    return (yield from register(session, new, key))
 
 
 def resume(session: Session) -> Flow[Registered | None]:

@@ -138,7 +138,7 @@ def open_key(
     is_own = registration_id == session.state.registered
     session.update(
         attempt=signed,
-        recovered=UNSET if is_own else key_digest(registration_id, key),
+        recovered=key_digest(registration_id, key),
         recovered_from=UNSET if is_own else registration_id,
     )
     return key

@@ -65,7 +65,8 @@ _NEXT_STEPS: Final[dict[type[VaultError], str]] = {
     Superseded: "type the password again",
     Exhausted: (
         "if another device has just sent the right password, try again when it is done; unless a"
-        " counted guess turns out to be right, the key is gone for ever"
+        " counted guess turns out to be right, the key is gone for ever. To start anew now,"
+        " register a new key, and let the call replace the old one"
     ),
     Locked: "the old key is gone for ever; register a new one",
     Tampered: "do not rely on this vault until its operator explains it",

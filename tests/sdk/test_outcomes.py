@@ -46,7 +46,7 @@ def test_a_repeated_proof_returns_the_key_and_leaves_newer_guesses_counted(left)
 
 @pytest.mark.parametrize("has_key", [True, False])
 def test_an_abandoned_registration_that_took_effect_is_reported_and_may_be_replaced(
-    has_key, tmp_path, caplog
+    has_key, tmp_path, caplog, each_client
 ):
     def kill_when_active(_, answer):
         reply = answer()
@@ -67,5 +67,8 @@ def test_an_abandoned_registration_that_took_effect_is_reported_and_may_be_repla
     assert "send" not in phone.performed
     assert "may be active" in caplog.text
     assert phone.status().abandoned_is_active
-    phone.register(b"third", b"another key", replace=False)
+    if each_client == "python":  # The core's mode `own` allows more than Python's default.
+        with pytest.raises(errors.AlreadyRegistered):
+            phone.register(b"third", b"another key", replace=False)
+    phone.register(b"third", b"another key", replace=each_client == "python")
     assert not phone.status().abandoned_is_active

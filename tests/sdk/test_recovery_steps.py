@@ -91,13 +91,13 @@ def test_a_false_answer_is_named_and_its_attempt_stays_counted(phone, step, lie,
     assert error.charged == phone.state.attempt.charged == "yes"
 
 
-def test_a_recovery_pins_the_record_and_notes_only_the_key_of_another_device(phone):
+def test_a_recovery_pins_the_record_and_doubts_only_the_key_of_another_device(phone):
     phone.recover()
     assert phone.state.pins.record_id == phone.vault.record_id
     assert phone.state.is_unconfirmed_key(KEY)
     phone.register()
     phone.recover()
-    assert (phone.state.recovered, phone.state.recovered_from) == (UNSET, UNSET)
+    assert phone.state.recovered_from is UNSET
 
 
 def test_a_node_whose_answers_were_signed_twice_is_noted_once(phone):

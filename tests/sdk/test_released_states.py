@@ -164,13 +164,16 @@ def test_an_interrupted_registration_is_resumed(phone_with, case):
 @pytest.mark.slow
 @pytest.mark.parametrize("case", ["abandoned-without-receipt", "abandoned-with-receipt"])
 def test_an_abandoned_registration_that_took_effect_is_reported_and_may_be_replaced(
-    phone_with, case
+    phone_with, case, each_client
 ):
     phone = phone_with(case)
     assert (phone.state.receipt is None) == ("without" in case)
     assert phone.resume() is None
     assert phone.status().abandoned_is_active
-    phone.register(b"third", b"another key", replace=False)
+    if each_client == "python":  # The core's mode `own` allows more than Python's default.
+        with pytest.raises(errors.AlreadyRegistered):
+            phone.register(b"third", b"another key", replace=False)
+    phone.register(b"third", b"another key", replace=each_client == "python")
     assert Client(phone.vault, None).recover(b"third") == b"another key"
 
 

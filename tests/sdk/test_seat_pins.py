@@ -66,7 +66,7 @@ def test_a_running_client_registers_through_a_replacement_node(served, pinned):
     with open_vault(served, pinned=pinned) as vault:
         vault.register("first")
         replace(served, 3, seat=3)
-        assert vault.register("second").confirmed
+        assert vault.register("second", replace=True).confirmed
 
 
 def test_two_nodes_of_one_seat_never_count_as_two_data_centers(served):

@@ -65,7 +65,7 @@ def test_a_store_that_fails_costs_no_guess_and_no_key(served, server, row, metho
         raise RuntimeError("a secret value")
 
     broken = server(row(type("Broken", (StateRow,), {method: fail})))
-    for call in (broken.recover, broken.register):
+    for call in (broken.recover, lambda password: broken.register(password, replace=True)):
         with pytest.raises(errors.StateFileError, match="Broken: RuntimeError") as caught:
             call("wrong")
         assert (caught.value.charged, served.vault.record.attempts) == ("no", ())

@@ -94,7 +94,8 @@ impl Problem {
             ("exhausted", _) => (
                 ErrorKind::Exhausted,
                 "if another device has just sent the right password, try again when it is done; \
-                 otherwise the key is gone for ever",
+                 otherwise the key is gone for ever. To start anew now, register a new key, and \
+                 let the call replace the old one",
             ),
             ("locked", _) => (
                 ErrorKind::Locked,

@@ -68,16 +68,16 @@ function onSubmit(selector, action) {
 
 /** @param {string} password */
 async function turnOnWithPassword(password) {
-  /** @param {"own" | "any"} replace */
+  /** @param {"nothing" | "any"} replace */
   const turnOn = (replace) =>
     busy("Storing your key in the vault…", (signal) =>
       backups.turnOnWithPassword(password, { signal, replace }),
     );
   try {
-    await turnOn("own");
+    await turnOn("nothing");
   } catch (error) {
     if (!(error instanceof backups.AlreadyRegisteredError)) throw error;
-    const text = "The vault keeps the key of another phone. Backups under that key will be lost.";
+    const text = "The vault already keeps a key for you. Backups under that key will be lost.";
     if (!(await ask({ title: "Replace the key?", text, yes: "Replace" }))) return;
     await turnOn("any");
   }

@@ -47,7 +47,7 @@ export async function look() {
  * Has the vault keep a new key under the password, and makes the first backup.
  *
  * @param {string} password
- * @param {{signal: AbortSignal, replace: "own" | "any"}} options `any` needs the user's consent.
+ * @param {{signal: AbortSignal, replace: "nothing" | "any"}} options `any` needs consent.
  */
 export async function turnOnWithPassword(password, options) {
   const vault = await openVault("manage");

@@ -1,0 +1,100 @@
+"""Without `replace=True`, `register` stores only the key that the vault already has."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec import UNSET, structs
+
+from quorumvault import errors
+from quorumvault._io.state_file import StateFile
+from tests.support.sdk.served_vault import KEY, open_vault
+
+OTHER_KEY = b"o" * 32
+
+
+def registered_here(served, phone):
+    phone.register("right", KEY)
+
+
+def registered_elsewhere(served, phone):
+    with open_vault(served, state_file=None) as other:
+        other.register("right", KEY)
+
+
+def recovered_here(served, phone):
+    registered_elsewhere(served, phone)
+    phone.recover("right")
+
+
+def registered_and_recovered_here(served, phone):
+    registered_here(served, phone)
+    phone.recover("right")
+
+
+def changed_here(served, phone):
+    with open_vault(served, state_file=None) as other:
+        other.register("first", KEY)
+    phone.change_password("first", "right")
+
+
+def replaced_elsewhere(served, phone):
+    phone.register("first", OTHER_KEY)
+    with open_vault(served, state_file=None) as other:
+        other.register("right", KEY, replace=True)
+
+
+KNOWN = (registered_here, recovered_here, registered_and_recovered_here, changed_here)
+UNKNOWN = (registered_elsewhere, replaced_elsewhere)
+
+
+@pytest.mark.parametrize("state", [None, "state.json"])
+@pytest.mark.parametrize("history", [*KNOWN, *UNKNOWN])
+def test_only_a_key_that_the_client_knows_to_be_the_same_is_stored_again(served, history, state):
+    with open_vault(served, state_file=state and served.folder / state) as phone:
+        history(served, phone)
+        before = served.vault.record
+        for key in (None, OTHER_KEY) if history in KNOWN else (None, OTHER_KEY, KEY):
+            with pytest.raises(
+                errors.AlreadyRegistered, match=r"change_password.*replace=True"
+            ) as e:
+                phone.register("new", key)
+            assert e.value.registration_id == before.active.registration_id
+            assert served.vault.record == before
+        phone.register("new", KEY, replace=history in UNKNOWN)
+        assert phone.recover("new") == KEY
+        assert phone.register("newer", replace=True).backup_key != KEY
+
+
+def test_the_state_file_knows_its_key_after_a_restart(served):
+    path = served.folder / "state.json"
+    with open_vault(served, state_file=path) as phone:
+        key = phone.register("right").backup_key
+    with open_vault(served, state_file=path) as phone:
+        assert phone.register("new", key).confirmed
+
+
+def test_a_state_that_has_no_digest_of_its_key_learns_it_at_a_recovery(served):
+    path = served.folder / "state.json"
+    with open_vault(served, state_file=path) as phone:
+        phone.register("right", KEY)
+        file = StateFile(path)
+        file.save(structs.replace(file.load(), recovered=UNSET))
+        assert phone.status().mine
+        for key in (None, OTHER_KEY, KEY):
+            with pytest.raises(errors.AlreadyRegistered):
+                phone.register("new", key)
+        assert phone.register("new", phone.recover("right")).backup_key == KEY
+
+
+def test_an_exhausted_account_starts_anew_only_with_replace(served):
+    with open_vault(served, state_file=None) as phone:
+        phone.register("right", KEY)
+        for _ in range(served.vault.limit):
+            with pytest.raises(errors.WrongPassword):
+                phone.recover("wrong")
+        with pytest.raises(errors.Exhausted, match="start anew"):
+            phone.recover("right")
+        with pytest.raises(errors.AlreadyRegistered, match="replace=True"):
+            phone.register("new")
+        key = phone.register("new", replace=True).backup_key
+        assert phone.recover("new") == key
