@@ -1,8 +1,10 @@
-"""Keeps a change of `name` or `account_claim` from hiding an issuer's accounts by accident.
+"""Keeps a change of a tenant's table from hiding its accounts by accident.
 
-Both settings go into every record id. So a node remembers them for each issuer, and changes one
-only if the new table abandons the value in use, or if the table in use has abandoned the new value.
-The rule is symmetric, so the previous file is always accepted again, as in an automatic rollback.
+`name` and `account_claim` go into every record id. So a node remembers them for each issuer, and
+changes one only if the new table abandons the value in use, or if the table in use has abandoned
+the new value. The same holds if one name vanishes and a new issuer brings another, which is how a
+changed `iss` looks. The rule is symmetric, so the previous file is always accepted again, as in an
+automatic rollback.
 
 A reload refuses any other change. A start keeps the remembered values and raises the same alarm,
 because a mistake that has reached all sites must not stop the vault at the next power failure.
@@ -18,15 +20,15 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from cluster.storage.data_dir import IDENTITY_NAME
+from node.config.tenants import Tenant
 from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from node.config.node_toml import NodeConfig
     from node.config.running import RunningConfig
-    from node.config.tenants import Tenant
 
 FILE_NAME: Final = "issuers.json"
 
@@ -57,8 +59,8 @@ def namings(tenants: Iterable[Tenant]) -> dict[str, Naming]:
 
 def unconfirmed(before: Mapping[str, Naming], tenants: Iterable[Tenant]) -> dict[str, str]:
     """Return a message for each issuer whose accounts these tenants would hide by accident."""
-    found: dict[str, str] = {}
-    for iss, new in namings(tenants).items():
+    after, found = namings(tenants), dict[str, str]()
+    for iss, new in after.items():
         old = before.get(iss, new)
         for key in ("name", "account_claim"):
             was, now, confirmation = getattr(old, key), getattr(new, key), f"abandon_{key}"
@@ -68,6 +70,17 @@ def unconfirmed(before: Mapping[str, Naming], tenants: Iterable[Tenant]) -> dict
                     f"the issuer {_toml(iss)}: undo the change, or confirm it with "
                     f"{confirmation} = {_toml(was)} in that [[tenants]] table"
                 )
+    known = {name for each in before.values() for name in (each.name, each.abandon_name)}
+    kept = {name for each in after.values() for name in (each.name, each.abandon_name)}
+    left = (old.name for iss, old in before.items() if iss in found or iss not in after)
+    if lost := next((_toml(name) for name in left if name not in kept), None):
+        found |= {
+            iss: f"the tenant {lost} is gone and the issuer {_toml(iss)} is new, which would hide "
+            f"that tenant's accounts: if only its iss has changed, add name = {lost} to the new "
+            f"[[tenants]] table; for another tenant, add abandon_name = {lost}"
+            for iss, new in after.items()
+            if iss not in before and new.name not in known
+        }
     return found
 
 
@@ -102,7 +115,9 @@ def without_unconfirmed(running: RunningConfig) -> RunningConfig:
     refused = unconfirmed(before, config.tenants)
     if not refused:
         return running
-    tenants = tuple(_taken_back(config.tenants, {iss: before[iss] for iss in refused}))
+    tenants = tuple(_taken_back(config.tenants, {i: before[i] for i in refused if i in before}))
+    if new_issuers := refused.keys() - before.keys():
+        tenants = tuple(_without(new_issuers, tenants, before))
     # A subscription that was renamed together with its tenant follows it back.
     written = _issuers_by_name(config.tenants)
     names = {issuers: name for name, issuers in _issuers_by_name(tenants).items()}
@@ -110,6 +125,7 @@ def without_unconfirmed(running: RunningConfig) -> RunningConfig:
         replace(each, tenant=names.get(written[each.tenant], each.tenant))
         for each in config.subscriptions
     )
+    subscriptions = tuple(each for each in subscriptions if each.tenant in names.values())
     config = msgspec.structs.replace(config, tenants=tenants, subscriptions=subscriptions)
     return replace(running, config=config, refusal=next(iter(refused.values())))
 
@@ -128,6 +144,18 @@ def _taken_back(tenants: Iterable[Tenant], kept: Mapping[str, Naming]) -> Iterat
                     abandon_account_claim=old.abandon_account_claim,
                 )
             yield part
+
+
+def _without(
+    new_issuers: set[str], tenants: Sequence[Tenant], before: Mapping[str, Naming]
+) -> Iterator[Tenant]:
+    """The vanished issuers stay, without keys, so that later starts and reloads refuse too."""
+    for each in tenants:
+        if issuers := tuple(iss for iss in each.issuers if iss not in new_issuers):
+            yield replace(each, issuers=issuers)
+    written = namings(tenants)
+    gone = {iss: old for iss, old in before.items() if iss not in written}
+    yield from _taken_back((Tenant(old.name, (iss,), ()) for iss, old in gone.items()), gone)
 
 
 def _issuers_by_name(tenants: Iterable[Tenant]) -> dict[str, frozenset[str]]:

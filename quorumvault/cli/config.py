@@ -45,21 +45,22 @@ def validate(
 ) -> None:
     """Check a node's TOML file, its environment variables and the keys of its tenants.
 
-    It warns if the cluster file or a certificate is unusable, if a listener's address differs
-    from the cluster file, or if a change of a tenant would hide its accounts.
+    It refuses a change that would hide a tenant's accounts. It warns if the cluster file or a
+    certificate is unusable, or if a listener's address differs from the cluster file.
     """
     from cluster.membership import cluster_file
     from node.config import account_names, preflight
     from quorumvault.admin.doctor import ip_versions
 
     loaded = _load(config, probe=not offline).config
+    in_use = account_names.remembered(loaded.data_dir)
+    for line in account_names.unconfirmed(in_use, loaded.tenants).values():
+        raise Failure(f"configuration {config}: {line}", Exit.USAGE)
     problems = list(preflight.problems(loaded))
     if not (offline or problems):
         entry = cluster_file.load(loaded.cluster_file).node(loaded.node_id)
         gaps = ip_versions.gaps(loaded, entry)
         problems += [f"{each.found}; {each.next_step}" for each in gaps if each.is_unreachable]
-    in_use = account_names.remembered(loaded.data_dir)
-    problems += account_names.unconfirmed(in_use, loaded.tenants).values()
     if strict and problems:
         raise Failure(f"configuration {config}: {problems[0]}", Exit.USAGE)
     for each in problems:

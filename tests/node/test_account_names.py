@@ -9,6 +9,7 @@ import pytest
 from cluster.transport.certificates import create_authority, node_uri
 from node.config import account_names
 from node.config.running import read_config
+from node.config.tenants import Tenant
 from tests.support.cluster.link_mesh import CLUSTER_ID, write_tls
 from tests.support.node.node_toml import node_toml
 
@@ -33,6 +34,7 @@ def start(tmp_path):
         account_names.remember(running.config)
         return running
 
+    start.written = lambda: read_config(tmp_path / "node.toml").config
     return start
 
 
@@ -66,7 +68,8 @@ def test_a_change_waits_for_its_confirmation_and_can_be_undone(start, before, af
     "after",
     [
         [APP, 'iss = "web"'],
-        ['iss = "web"'],
+        ['iss = "web"; name = "app"'],
+        ['iss = "web"; abandon_name = "app"'],
         [f'{APP}; name = "app"; account_claim = ["sub"]'],
         ['iss = ["app", "new"]; name = "app"'],
         [APP, 'iss = "new"; name = "app"; account_claim = "old_id"'],
@@ -76,6 +79,45 @@ def test_a_change_waits_for_its_confirmation_and_can_be_undone(start, before, af
 )
 def test_other_changes_need_nothing_more(start, after):
     assert [start(*each).refusal for each in ([APP], after, [APP])] == ["", "", ""]
+
+
+@pytest.mark.parametrize("others", [[], ['iss = "probe"']])
+@pytest.mark.parametrize(
+    ("before", "after", "old_name"),
+    [
+        (APP, 'iss = "web"', "app"),
+        (APP, 'iss = "web"; name = "chat"', "app"),
+        (RENAMED, 'iss = "web"', "chat"),
+        (APP, 'iss = "web"; abandon_name = "other"', "app"),
+        (APP, 'iss = ["app", "web"]; name = "chat"', "app"),
+    ],
+)
+def test_every_start_leaves_out_an_issuer_that_would_hide_a_tenant(
+    start, others, before, after, old_name
+):
+    first = names(start(before, *others))
+    for _ in range(2):
+        refused = start(after, *others)
+        assert f'abandon_name = "{old_name}"' in refused.refusal
+        assert names(refused) == first
+        assert "web" in account_names.unconfirmed(first, start.written().tenants)
+    assert not start(before, *others).refusal
+
+
+def test_a_vanished_issuer_gets_no_keys_and_its_successor_no_subscription(start, tmp_path):
+    (tmp_path / "token").write_text("t" * 32)
+    start(APP)
+    refused = start('iss = "web"', rest='[[subscriptions]]; tenant = "web"; token_file = "token"')
+    assert 'add name = "app"' in refused.refusal
+    assert [(each.issuers, each.keys) for each in refused.config.tenants] == [(("app",), ())]
+    assert refused.config.subscriptions == ()
+
+
+def test_tenants_are_exchanged_in_two_steps_or_on_a_new_node(start, tmp_path):
+    probe, web = 'iss = "probe"', 'iss = "web"'
+    assert not any(start(*each).refusal for each in ([APP, probe], [probe], [probe, web]))
+    (tmp_path / "data" / account_names.FILE_NAME).unlink()
+    assert not start(APP, probe).refusal
 
 
 def test_a_confirmation_covers_only_its_own_change(start):
@@ -93,6 +135,21 @@ def test_every_accepted_change_is_accepted_backwards(start, tmp_path):
     for one, other in itertools.combinations(states, 2):
         forwards = account_names.unconfirmed(names(one), other.config.tenants)
         assert forwards.keys() == account_names.unconfirmed(names(other), one.config.tenants).keys()
+
+
+def test_the_previous_file_is_accepted_whichever_issuers_come_and_go():
+    tables = [None, *itertools.product("abc", (None, "a", "b"))]
+    states = [
+        [
+            Tenant(each[0], (iss,), (), abandon_name=each[1])
+            for iss, each in zip("xyz", chosen, strict=True)
+            if each
+        ]
+        for chosen in itertools.product(tables, tables, (None, ("c", None)))
+    ]
+    for one, other in itertools.combinations(states, 2):
+        forwards = account_names.unconfirmed(account_names.namings(one), other)
+        assert bool(forwards) == bool(account_names.unconfirmed(account_names.namings(other), one))
 
 
 def test_a_subscription_stays_with_its_issuer_if_two_names_are_swapped(start, tmp_path):

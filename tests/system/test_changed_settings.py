@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from cluster.transport.certificates import create_authority
-from quorumvault import Vault
+from quorumvault import Denied, Vault
 from stackctl import health
 from tests.support import forked
 from tests.support.system.admin_session import AdminSession
@@ -59,13 +59,31 @@ def command(vault, *arguments):
     return forked.run([*arguments, "--connection", str(vault.connection_file)])
 
 
-def test_an_unconfirmed_name_is_refused(vault, reload):
-    assert {reload(node, RENAMED) for node in vault.ids} == {422}
+@pytest.mark.parametrize(
+    ("table", "words"), [(RENAMED, WORDS), ('iss = "moved"', 'add name = "demo"')]
+)
+def test_an_unconfirmed_name_is_refused(vault, reload, table, words):
+    assert {reload(node, table) for node in vault.ids} == {422}
     assert state(vault) == "active"
-    assert WORDS in " ".join(command(vault, "cluster", "status").stdout.split())
+    assert words in " ".join(command(vault, "cluster", "status").stdout.split())
     file = vault.cluster.nodes[1].config
-    validated = forked.run(["config", "validate", "--strict", f"--config={file}"])
-    assert (validated.returncode, WORDS in validated.stderr) == (2, True)
+    validated = forked.run(["config", "validate", f"--config={file}"])
+    assert (validated.returncode, words in validated.stderr) == (2, True)
+
+
+@pytest.mark.gate
+def test_a_changed_issuer_hides_no_account_after_a_power_failure(vault, reload):
+    for node in vault.ids:
+        reload(node, 'iss = "moved"')
+    for _ in range(2):
+        vault.kill(*vault.ids)
+        vault.restart(*vault.ids)
+        assert 'add name = "demo"' in " ".join(command(vault, "cluster", "status").stdout.split())
+        with pytest.raises(Denied):
+            state(vault)
+    assert {reload(node, 'iss = "moved"') for node in vault.ids} == {422}
+    assert {reload(node, 'iss = ["demo", "moved"]\nname = "demo"') for node in vault.ids} == {200}
+    assert state(vault) == "active"
 
 
 @pytest.mark.gate
