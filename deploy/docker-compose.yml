@@ -77,6 +77,7 @@ services:
     healthcheck: {disable: true}
     environment: &cluster
       CLUSTER_NAME: ${QUORUMVAULT_CLUSTER_NAME:-quorumvault}
+      GRACE_S: ${QUORUMVAULT_GRACE_S:-}
       HOST_FOLDER: ${QUORUMVAULT_RUN:-} # by which `make` finds its files in a new clone
       HOST_PORTS: ${QUORUMVAULT_PORTS:-1}
       MESH: ${QUORUMVAULT_NET:-172.30}.0

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 SIZE_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+_PERIOD_UNITS: Final = ((3600, "h"), (60, "min"), (1, "s"))
 
 
 def printable(text: str, replacement: str = "?") -> str:
@@ -39,6 +40,12 @@ def size(count: float, units: tuple[str, ...] = SIZE_UNITS) -> str:
         count /= 1024
         unit += 1
     return f"{count:.0f} {units[unit]}" if unit == 0 else f"{count:.1f} {units[unit]}"
+
+
+def period(seconds: int) -> str:
+    """Format a positive number of seconds in the largest unit that is exact, such as `24 h`."""
+    length, unit = next(each for each in _PERIOD_UNITS if seconds % each[0] == 0)
+    return f"{seconds // length} {unit}"
 
 
 def timestamp(seconds: float) -> str:

@@ -311,7 +311,7 @@ class SimApi:
             name="simulated",
             shards=world.shards,
             limit=world.limit,
-            grace_s=int(world.grace_s),
+            stated_grace_s=int(world.grace_s),
             threshold=world.members.config(world.node_ids[0]).threshold,
             nodes=(),
             check_values={},

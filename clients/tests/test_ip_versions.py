@@ -74,7 +74,7 @@ class NamedVault:
         nodes = " ".join(f"--node site{seat}@{name}" for seat, name in enumerate(NAMES, 1))
         created = self.operator.shell(f"""
             quorumvault cluster create vault --name prod --shards 2 --sites \
-                --grace 3600 --tenant my-app --shares-dir words {nodes} 2>&1
+                --tenant my-app --shares-dir words {nodes} 2>&1
             quorumvault cluster app-file app.json --connection vault/operator/connection.json
         """)
         self._fingerprint = re.search(r"([0-9a-f]{4}-){7}[0-9a-f]{4}", created)[0]

@@ -51,7 +51,10 @@ MAX_FILE_BYTES: Final = 16 << 20
 """Real files have about 3 KiB. A restore adds up to 1 MiB for each day since its backup."""
 MAX_SHARDS: Final = 256
 MAX_LIMIT: Final = 100
-MAX_GRACE_S: Final = 86_400
+DAY_S: Final = 86_400
+"""The default grace period, and the longest one."""
+STORED_AS_DAY_S: Final = 120
+"""Earlier releases stored this as their default, and it means a day (state-machine.md, Grace)."""
 MAX_NODE_ID: Final = 2**53 - 1
 """Ids are JSON numbers for clients."""
 THRESHOLD_OF_SEATS: Final = {5: 3, 3: 2}
@@ -123,6 +126,7 @@ class ClusterFile(Struct, frozen=True, forbid_unknown_fields=True):
     """The whole file.
 
     Attributes:
+        stated_grace_s: `grace_s` in the file; read the property `grace_s`.
         check_values: key name -> PRF(key, "kcv")[:8] in hex (crypto.md, Keys).
         opaque_public_key: the vault's AKE public key, 32 bytes as base64url.
         revision: the number of replacements so far.
@@ -137,7 +141,7 @@ class ClusterFile(Struct, frozen=True, forbid_unknown_fields=True):
     name: str
     shards: Annotated[int, Meta(ge=1, le=MAX_SHARDS)]
     limit: Annotated[int, Meta(ge=1, le=MAX_LIMIT)]
-    grace_s: Annotated[int, Meta(ge=1, le=MAX_GRACE_S)]
+    stated_grace_s: Annotated[int, Meta(ge=1, le=DAY_S)] = msgspec.field(name="grace_s")
     threshold: int
     nodes: tuple[NodeEntry, ...]
     check_values: dict[str, str]
@@ -148,6 +152,11 @@ class ClusterFile(Struct, frozen=True, forbid_unknown_fields=True):
         default=UNSET, name="level"
     )
     restore: Restore | UnsetType = UNSET
+
+    @property
+    def grace_s(self) -> int:
+        """The grace period. The stated value is part of the life id, so it is never rewritten."""
+        return DAY_S if self.stated_grace_s == STORED_AS_DAY_S else self.stated_grace_s
 
     @property
     def level(self) -> int:
@@ -225,6 +234,15 @@ class ClusterFile(Struct, frozen=True, forbid_unknown_fields=True):
     def shard_ids(self) -> tuple[ShardId, ...]:
         """Return all shards, ascending from 0."""
         return tuple(ShardId(shard) for shard in range(self.shards))
+
+
+def check_new_grace(grace_s: int) -> None:
+    """Raise ClusterFileError if a new vault would not get the grace period that is asked for."""
+    if grace_s == STORED_AS_DAY_S:
+        raise ClusterFileError(
+            f"{grace_s} was the default of earlier releases, so a vault that stores it has a grace "
+            f"period of a day. For about two minutes, give {grace_s + 1}"
+        )
 
 
 def _fixed_fields(cluster: ClusterFile) -> dict[str, object]:

@@ -20,7 +20,15 @@ if TYPE_CHECKING:
 _ASSIGNMENT: Final = re.compile(
     r"""\s*(?:export\s+)?(\w+)\s*=\s*(?:'(.*?)'|"(.*?)"|(.*?))(?:\s+#.*)?\s*"""
 )
-_UNCHANGED: Final = ("net", "ports", "cluster_name", "image", "monitoring_image", "backup_keep")
+_UNCHANGED: Final = (
+    "net",
+    "ports",
+    "cluster_name",
+    "grace_s",
+    "image",
+    "monitoring_image",
+    "backup_keep",
+)
 """The settings whose value is that of the variable QUORUMVAULT_NAME."""
 
 

@@ -47,8 +47,10 @@ class State:
     replaced_id: int = 0
 
     def save(self, folder: Path) -> None:
-        """Write the state file."""
-        write(folder / STATE_FILE, json.dumps(asdict(self), indent=2).encode())
+        """Write the state file. It omits defaults, so a new setting does not bar the way back."""
+        changed = dict(sorted(vars(self.settings).items() - vars(Settings()).items()))
+        state = asdict(self) | {"settings": changed}
+        write(folder / STATE_FILE, json.dumps(state, indent=2).encode())
 
 
 def load_state(folder: Path, containers: Mapping[str, Container]) -> State:

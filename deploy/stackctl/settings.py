@@ -21,6 +21,7 @@ class Settings:
     net: str = "172.30"
     ports: str = "1"
     cluster_name: str = "quorumvault"
+    grace_s: str = "86400"
     image: str = "quorumvault:local"
     monitoring_image: str = "quorumvault-monitoring:local"
     prebuilt: str = "none"
@@ -89,6 +90,11 @@ VARIABLES: Final = {
         r"[^\W_]([\w.-]{0,61}[^\W_])?",
         "up to 63 letters and digits, with '.', '-' or '_' between them",
     ),
+    "grace_s": Variable(
+        "QUORUMVAULT_GRACE_S",
+        r"(?!120$)[1-9]\d{0,3}|[1-7]\d{4}|8[0-5]\d{3}|86[0-3]\d\d|86400",
+        "seconds, 1 to 86400, but not 120, which a vault reads as a day",
+    ),
     "image": Variable("QUORUMVAULT_IMAGE", *_IMAGE),
     "monitoring_image": Variable("QUORUMVAULT_MONITORING_IMAGE", *_IMAGE),
     "prebuilt": Variable("PREBUILT", r"none|\w[\w./:-]*:[\w.-]+", "REGISTRY/NAME:TAG, or none"),
@@ -136,7 +142,7 @@ def merge(saved: Settings, environment: Mapping[str, str]) -> Settings:
 def check_change(old: Settings, new: Settings, *, running: bool) -> None:
     """Refuse a change that an existing vault cannot make one node at a time."""
     permanent = "its cluster file has that value for good: leave the variable out"
-    reasons = {"net": permanent, "cluster_name": permanent}
+    reasons = dict.fromkeys(("net", "cluster_name", "grace_s"), permanent)
     if running:
         reasons["ports"] = "its clients use those ports: to change them, 'make stop' first"
     for key, reason in reasons.items():

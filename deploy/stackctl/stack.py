@@ -91,8 +91,9 @@ class Stack:
         self.settings = settings.merge(settings.merge(self.state.settings, edited), os.environ)
         self.read_volumes()
         self._forget_deleted_vault()
-        if self.cluster:
-            old = replace(self.state.settings, net=self.cluster.net, cluster_name=self.cluster.name)
+        if cluster := self.cluster:
+            old = replace(self.state.settings, net=cluster.net, cluster_name=cluster.name)
+            old = replace(old, grace_s=str(cluster.grace_s))
             self.settings = settings.merge(settings.merge(old, edited), os.environ)
             settings.check_change(old, self.settings, running=bool(self.running_seats()))
 

@@ -34,6 +34,7 @@ class Cluster(NamedTuple):
     cluster_id: str
     name: str
     net: str
+    grace_s: int
     level: int
     ids: dict[int, int]
 
@@ -63,6 +64,7 @@ class Content:
             cluster_id=found["cluster_id"],
             name=found["name"],
             net=found["nodes"][0]["peer"].rsplit(".", 2)[0],
+            grace_s=86_400 if found["grace_s"] == 120 else found["grace_s"],  # as nodes read it
             level=found.get("level", 1),
             ids={each["seat"]: each["id"] for each in found["nodes"]},
         )

@@ -31,6 +31,7 @@ from node.problems import Charged, Code, Problem
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import opaque_ke2
 from quorumvault_engines.api import AttemptAnswer, Bytes32, Ke2, ProofBox
+from quorumvault_engines.text import period
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -243,7 +244,7 @@ class Attempt:
                 raise Problem(
                     Code.EXHAUSTED,
                     "no guesses are left; only an attempt made before can still be proven, and "
-                    "only for a short time",
+                    f"only within the grace period of {period(self._context.cluster.grace_s)}",
                     charged=charged,
                     guesses_remaining=0,
                 )

@@ -23,11 +23,13 @@ import msgspec
 
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import (
+    DAY_S,
     MAX_DC_CHARS,
     NAME,
     NAME_RULE,
     ClusterFile,
     NodeEntry,
+    check_new_grace,
     parse,
     save,
     split_address,
@@ -59,7 +61,7 @@ a year.
 """
 DEFAULT_SHARDS: Final = 16
 DEFAULT_LIMIT: Final = 10
-DEFAULT_GRACE_S: Final = 120
+DEFAULT_GRACE_S: Final = DAY_S
 LOCAL_HOSTS: Final = ("127.0.0.1", "::1", "localhost")
 PEER_PORT: Final = 7443
 CLIENT_PORT: Final = 8443
@@ -236,6 +238,7 @@ def create_cluster(
             f"{directory} already holds a cluster.json: a vault is created once; "
             "choose an empty directory for another one"
         )
+    check_new_grace(grace_s)
     cluster_id = uuid.uuid4()
     ceremony_result = ceremony.run_ceremony(cluster_id, seats=len(nodes), threshold=THRESHOLD)
     cluster = ClusterFile(
@@ -244,7 +247,7 @@ def create_cluster(
         name=name,
         shards=shards,
         limit=limit,
-        grace_s=grace_s,
+        stated_grace_s=grace_s,
         threshold=THRESHOLD,
         nodes=tuple(nodes),
         check_values={key: value.hex() for key, value in ceremony_result.check_values.items()},

@@ -47,7 +47,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     ),
     "cluster create": (
         (
-            "quorumvault cluster create vault --name prod --grace 3600 --node frankfurt@10.1.0.1 "
+            "quorumvault cluster create vault --name prod --node frankfurt@10.1.0.1 "
             "--node amsterdam@10.2.0.1 --node paris@10.3.0.1 --node dublin@10.4.0.1 "
             "--node stockholm@10.5.0.1 --shares-dir words --sites --tenant my-app"
         ),

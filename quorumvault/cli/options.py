@@ -159,3 +159,15 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
 ClusterDirectory = Annotated[
     Path, typer.Option("--cluster", help="The cluster directory.", file_okay=False)
 ]
+
+
+def checked_grace(seconds: int | None) -> int | None:
+    """The callback of `--grace`, which refuses a period that a new vault cannot store."""
+    from cluster.membership.cluster_file import ClusterFileError, check_new_grace
+
+    try:
+        if seconds is not None:
+            check_new_grace(seconds)
+    except ClusterFileError as error:
+        raise typer.BadParameter(str(error)) from error
+    return seconds

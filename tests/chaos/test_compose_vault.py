@@ -256,7 +256,7 @@ def test_a_load_passes_with_new_ids_old_errors_and_a_wan_and_spares_other_accoun
             assert f"{stack.container(4)}" in docker("ps", "--filter=status=exited")
     witness, lock = load.report.skipped_checks
     assert "no witness file" in witness
-    assert "the grace of 120 s" in lock
+    assert "the grace of 86400 s" in lock
     kept(stack)
 
 

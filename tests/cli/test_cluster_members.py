@@ -38,7 +38,7 @@ def cluster_file() -> ClusterFile:
         name="test",
         shards=3,
         limit=10,
-        grace_s=120,
+        stated_grace_s=120,
         threshold=3,
         nodes=entries,
         check_values={"identity": "0011223344556677"},

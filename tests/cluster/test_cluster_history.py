@@ -182,7 +182,7 @@ def test_a_file_with_a_changed_member_address_is_not_an_extension() -> None:
         {"name": "other"},
         {"shards": 8},
         {"limit": 11},
-        {"grace_s": 60},
+        {"stated_grace_s": 60},
         {"check_values": {"identity": "ff" * 8}},
         {"opaque_public_key": "B" * 42 + "A"},
     ],

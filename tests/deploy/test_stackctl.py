@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from types import SimpleNamespace
 
@@ -45,6 +46,8 @@ def test_a_setting_is_kept_until_it_is_changed(tmp_path):
         ("BACKUP_URL", "local:///backups"),
         ("BACKUP_URL", "sftp://me:hunter2@host/vault"),
         ("BACKUP_KEEP", "0"),
+        ("QUORUMVAULT_GRACE_S", "120"),
+        ("QUORUMVAULT_GRACE_S", "86401"),
     ],
 )
 def test_a_bad_value_is_refused_by_its_name(name, value):
@@ -53,10 +56,17 @@ def test_a_bad_value_is_refused_by_its_name(name, value):
     assert "hunter2" not in str(refused.value)
 
 
-def test_a_stopped_vault_may_change_its_ports_but_not_its_network():
+def test_the_state_file_has_no_setting_that_was_not_given(tmp_path):
+    folder.State(merge(Settings(), {"WAN": "europe"})).save(tmp_path)
+    assert json.loads((tmp_path / folder.STATE_FILE).read_text())["settings"] == {"wan": "europe"}
+
+
+def test_a_stopped_vault_may_change_its_ports_but_not_its_network_or_grace_period():
     check_change(Settings(), Settings(ports="2"), running=False)
     with pytest.raises(StackError, match="QUORUMVAULT_NET"):
         check_change(Settings(), Settings(net="172.31"), running=False)
+    with pytest.raises(StackError, match="QUORUMVAULT_GRACE_S is 5, but the vault has 86400"):
+        check_change(Settings(), merge(Settings(), {"QUORUMVAULT_GRACE_S": "5"}), running=False)
 
 
 def test_seats_keep_their_order_and_duplicates_are_dropped():

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.system
 
 @pytest.fixture(scope="class")
 def demo():
-    with LocalVault(shards=1, grace_s=120) as made:
+    with LocalVault(shards=1, grace_s=121) as made:
         yield made
 
 

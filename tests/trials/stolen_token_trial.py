@@ -4,7 +4,7 @@ In the middle the owner signs in again and types the right password.
 
     MINUTES=10 .venv/bin/pytest -s tests/trials/stolen_token_trial.py
 
-The grace period is a fifth of the run: in ten minutes, the default of 120 s. Clients skip Argon2.
+The grace period is a quarter of the run. Clients skip Argon2.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class Theft:
 @pytest.mark.search
 @pytest.mark.timeout(RUN_S + 300)
 def test_a_stolen_token_destroys_the_key_only_without_the_rules(tmp_path):
-    with vault5(tmp_path, shards=4, grace_s=RUN_S // 5) as vault, subscribed(vault, TENANTS) as app:
+    with vault5(tmp_path, shards=4, grace_s=RUN_S // 4) as vault, subscribed(vault, TENANTS) as app:
         with ThreadPoolExecutor(len(TENANTS)) as pool:
             thefts = list(pool.map(Theft.run, [Theft(vault, tenant) for tenant in TENANTS]))
         for theft in thefts:

@@ -24,7 +24,8 @@ create() {
     # shellcheck disable=SC2086 # a list of options
     quietly quorumvault cluster create cluster --name "$CLUSTER_NAME" --shares-dir words \
         --node "frankfurt@$MESH.11" --node "amsterdam@$MESH.12" --node "paris@$MESH.13" \
-        --node "dublin@$MESH.14" --node "stockholm@$MESH.15" ${CLUSTER_OPTIONS:-}
+        --node "dublin@$MESH.14" --node "stockholm@$MESH.15" \
+        ${GRACE_S:+--grace=$GRACE_S} ${CLUSTER_OPTIONS:-}
     mkdir tenant
     openssl genpkey -algorithm ed25519 -out tenant/private.pem
     openssl pkey -in tenant/private.pem -pubout -out tenant/public.pem

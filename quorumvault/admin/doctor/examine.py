@@ -16,7 +16,6 @@ from node.config import account_names, node_toml, tls_files
 from node.config.files import ConfigError
 from node.hardening import files_needed
 from node.startup import checks
-from quorumvault.admin.create import DEFAULT_GRACE_S
 from quorumvault.admin.doctor import (
     clients,
     dns,
@@ -29,6 +28,7 @@ from quorumvault.admin.doctor import (
     signing_keys,
     tenants,
 )
+from quorumvault_engines.text import period
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -63,8 +63,7 @@ def examine_node(
     if all(each.check != "cluster file" for each in causes):
         cluster = cluster_file.load(config.cluster_file)
         found = f"{cluster.name}, revision {cluster.revision}, has node {config.node_id}"
-        if cluster.grace_s <= DEFAULT_GRACE_S:  # No warning, because it could never be cleared.
-            found += f"; its grace period of {cluster.grace_s} s is short for phones"
+        found += f"; its grace period is {period(cluster.grace_s)}"
         findings.append(judge.ok("cluster file", found))
         findings += _examine_member(config, cluster, listed_keys)
         findings += tenants.examine(config.tenants, cluster.name, token)

@@ -135,7 +135,7 @@ def confirm_guess(remaining: int, *, yes: bool, shown: bool = False) -> None:
     if not remaining:
         warning = (
             "no guess remains, but the last one of this device got no answer: the same password"
-            " repeats it, within two minutes"
+            " repeats it, until the vault's grace period ends"
         )
     if not can_ask():
         raise Refused(

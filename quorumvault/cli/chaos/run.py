@@ -22,7 +22,7 @@ from quorumvault.admin.errors import AdminError
 from quorumvault.cli.chaos.files import STDOUT, HtmlFile, check_writable, write_file, write_html
 from quorumvault.cli.demo import WanProfile, stop_signals
 from quorumvault.cli.exits import Exit, Failure
-from quorumvault.cli.options import TextFormat, TextOutput
+from quorumvault.cli.options import TextFormat, TextOutput, checked_grace
 from quorumvault.cli.output import print_message, print_warning
 from quorumvault_engines.inputs.files import read_text
 
@@ -101,7 +101,10 @@ def run(
         str | None,
         typer.Option(help="Processes per node, as in `demo`.", show_default="1"),
     ] = None,
-    grace: Annotated[int, typer.Option(min=1, max=600, help="The grace period in seconds.")] = 5,
+    grace: Annotated[
+        int,
+        typer.Option(min=1, max=600, callback=checked_grace, help="The grace period in seconds."),
+    ] = 5,
     limit: Annotated[
         int, typer.Option(min=1, max=100, help="The guesses of each account, at least 6.")
     ] = 10,

@@ -14,7 +14,7 @@ import typer
 from quorumvault.cli import vault_backup, vault_restore
 from quorumvault.cli.cluster import app_file, guesses, status
 from quorumvault.cli.exits import Exit, Failure, failing
-from quorumvault.cli.options import AdminConnection, ClusterDirectory, Format, Output
+from quorumvault.cli.options import AdminConnection, ClusterDirectory, Format, Output, checked_grace
 from quorumvault.cli.output import print_json, print_message, table
 from quorumvault.cli.site import hand_out_changes, show_written
 
@@ -46,14 +46,14 @@ def create(
         typer.Option(min=1, max=100, help="The number of wrong guesses that destroy a key."),
     ] = 10,
     grace: Annotated[
-        int | None,
+        int,
         typer.Option(
             min=1,
             max=86_400,
-            help="Seconds to send a proof after all guesses are used. Choose 3600.",
-            show_default="120",
+            callback=checked_grace,
+            help="Seconds to send a proof after all guesses are used.",
         ),
-    ] = None,
+    ] = 86_400,
     shares_dir: Annotated[
         Path | None,
         typer.Option(help="Write the recovery words to files here (mode 0600), not to stdout."),
@@ -74,7 +74,7 @@ def create(
     Run it once, on an offline machine. You cannot change --shards, --limit or --grace later.
     """
     from cluster.membership.cluster_file import ClusterFileError
-    from quorumvault.admin.create import DEFAULT_GRACE_S, create_cluster, parse_nodes, write_words
+    from quorumvault.admin.create import create_cluster, parse_nodes, write_words
     from quorumvault.admin.site import hand_out
 
     nodes = parse_nodes(name, node)
@@ -91,7 +91,7 @@ def create(
             nodes=nodes,
             shards=shards,
             limit=limit,
-            grace_s=grace or DEFAULT_GRACE_S,
+            grace_s=grace,
             hand_out=_print_words if shares_dir is None else partial(write_words, shares_dir),
         )
     except ClusterFileError as error:
@@ -106,12 +106,6 @@ def create(
             f"{error.filename or 'stdout'}: {error.strerror}; no vault was created",
             Exit.UNEXPECTED,
         ) from error
-    if grace is None:
-        print_message(
-            f"Warning: without --grace, a phone that is offline for {DEFAULT_GRACE_S} s after a "
-            "right last guess loses its key. This cannot be changed later, so for real users "
-            "create the vault again with --grace 3600."
-        )
     if sites:
         show_written(hand_out.finish_ceremony(directory, tenant or ()))
         print_message(

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from quorumvault.cli.exits import Exit, Failure, failing, require_linux
+from quorumvault.cli.options import checked_grace
 from quorumvault.cli.output import print_message
 from quorumvault_engines.inputs import InputError
 
@@ -82,7 +83,13 @@ def demo(
     ] = None,
     grace: Annotated[
         int | None,
-        typer.Option(min=1, max=86_400, help="The grace period in seconds.", show_default="120"),
+        typer.Option(
+            min=1,
+            max=86_400,
+            callback=checked_grace,
+            help="The grace period in seconds.",
+            show_default="60",
+        ),
     ] = None,
     limit: Annotated[
         int | None,

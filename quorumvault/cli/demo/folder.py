@@ -11,7 +11,7 @@ from cluster.levels import WORKERS_LEVEL
 from cluster.membership.cluster_file import ClusterFileError, load
 from quorumvault.admin import connection_file
 from quorumvault.admin.certs import key_pair
-from quorumvault.admin.create import DEFAULT_GRACE_S, DEFAULT_LIMIT, DEFAULT_SHARDS, write_words
+from quorumvault.admin.create import DEFAULT_LIMIT, DEFAULT_SHARDS, write_words
 from quorumvault.cli import certs
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.output import print_message, print_warning
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
     from cluster.membership.cluster_file import ClusterFile
 
+GRACE_S: Final = 60
+"""Short enough to watch an account being locked."""
 UNFINISHED: Final = "demo.unfinished"
 """Exists until the vault is complete. No node has run before that, so its files may be deleted."""
 
@@ -70,7 +72,7 @@ async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessClus
         shards=shards,
         workers=workers,
         limit=wishes.limit or DEFAULT_LIMIT,
-        grace_s=wishes.grace or DEFAULT_GRACE_S,
+        grace_s=wishes.grace or GRACE_S,
         witness=wishes.witness,
         say=_say,
     )

@@ -137,7 +137,7 @@ async def _guess(cluster: ProcessCluster) -> None:
                 continue
         _expect(condition=False, what=f"{_name(node)} still accepts guesses")
     echo()
-    echo("   After a short grace period, the vault locks the account and destroys its key.")
+    echo("   After the grace period, the vault locks the account and destroys its key.")
     echo("   No administrator can undo this. Alice can only register a new key.")
 
 

@@ -11,7 +11,6 @@ from cryptography import x509
 from node.config.tls_files import hosts
 from quorumvault import connection
 from quorumvault.admin.certs import key_pair
-from quorumvault.admin.directory import load
 from quorumvault.admin.site import hand_out, site_file
 from quorumvault_engines.inputs import InputError
 from tests.support.deploy.site_folders import (
@@ -66,13 +65,6 @@ def test_the_coordinator_has_a_connection_file_with_a_tenants_key():
 def test_a_bad_tenant_is_refused_before_any_key_exists(name):
     assert create(Path("new"), f"--tenant={name}")[0] == 2
     assert not Path("new").exists()
-
-
-@pytest.mark.parametrize("options", [(), ("--grace=120",)])
-def test_a_ceremony_warns_unless_the_grace_period_was_chosen(options):
-    code, said = create(Path("new"), *options)
-    assert (code, "--grace 3600" in said) == (0, not options)
-    assert load("new" / VAULT).grace_s == 120
 
 
 def test_a_second_ceremony_overwrites_nothing():

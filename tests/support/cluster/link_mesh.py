@@ -66,7 +66,7 @@ def cluster_file(nodes: int = 3, *, shards: int = 1) -> ClusterFile:
         name="demo",
         shards=shards,
         limit=10,
-        grace_s=120,
+        stated_grace_s=120,
         threshold=2 if nodes == 3 else 3,
         nodes=tuple(
             NodeEntry(

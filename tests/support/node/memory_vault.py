@@ -329,7 +329,7 @@ class MemoryVault:
             name=NAME,
             shards=SHARDS,
             limit=LIMIT,
-            grace_s=120,
+            stated_grace_s=120,
             threshold=3,
             nodes=tuple(
                 NodeEntry(n, n, f"dc-{n}", f"h:{n}1", f"h:{n}2", f"h:{n}3", f"h:{n}4")
