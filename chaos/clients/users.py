@@ -101,7 +101,7 @@ class Users:
         await self._for_all(self._prepare)
 
     async def _prepare(self, user: _User, vault: AsyncVault) -> None:
-        await vault.register(PASSWORD, KEY)
+        await vault.register(PASSWORD, KEY, replace=True)
         status = await vault.status()
         self.registrations.add((status.registration_id or b"").hex())
         user.guesses = status.limit

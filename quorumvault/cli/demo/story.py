@@ -74,7 +74,7 @@ async def _register(cluster: ProcessCluster) -> bytes:
     key = secrets.token_bytes(32)
     async with _phone(cluster, *cluster.nodes) as phone:
         began = time.monotonic()
-        await phone.register(PASSWORD, key)
+        await phone.register(PASSWORD, key, replace=True)  # a kept demo has the last story's key
         took = time.monotonic() - began
     echo(f"   Stored in {took:.1f} s. The key begins with {key.hex()[:8]}…")
     echo("   The vault saw neither the key nor the password.")
