@@ -142,10 +142,6 @@ class Network(Protocol):
         """Close the links with a peer that broke the protocol; it may connect again."""
         ...
 
-    def knows_conditions(self, peer: NodeId) -> bool:
-        """Whether the version of the link to the peer has the item `Condition`."""
-        ...
-
     def workers_of(self, peer: NodeId) -> int:
         """The peer's number of workers, as its link last told."""
         ...

@@ -306,13 +306,6 @@ class RecordAnswer(Struct, frozen=True):
     record_id: Bytes32 | UnsetType = UNSET
 
 
-class EraAnswer(Struct, frozen=True):
-    """GET /v1/era."""
-
-    era: Counter
-    registration_id: Bytes32 | UnsetType = UNSET
-
-
 class DeletionAnswer(Struct, frozen=True):
     """DELETE /v1/record."""
 

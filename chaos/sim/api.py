@@ -24,11 +24,9 @@ from cluster.host.host import Host
 from cluster.membership.cluster_file import VERSION, ClusterFile
 from cluster.membership.restore_point import Restore
 from cluster.state_machine.commands import Barrier, encode_command
-from cluster.state_machine.record import Rules
 from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import AttemptId, Era, NodeId, RegistrationId
 from node.admission.queue import REGISTRATION_PLACES, CallQueue
-from node.api import records
 from node.api.context import CallContext
 from node.api.fields import decode_body
 from node.api.priority import continues_a_call
@@ -376,25 +374,6 @@ class SimApi:
         begin = partial(request.begin, record_id, body, call)
         self.world.machines[at].soon(self.latency_ns() + held_ns, begin)
         return request
-
-    def check_eras(self, record_id: RecordId) -> None:
-        """Check that no node answers `GET /v1/era` with an era that the log has not reached."""
-        absent = Rules(CLUSTER, self.cluster.limit, self.cluster.epoch).absent()
-        for worker, node in self._workers.items():
-            if not worker.slot.has(shard := shard_of(record_id, self.world.shards)):
-                continue
-            # The handler never waits, so calling it here does not change the course of the run.
-            try:
-                records.applied_era(node.context, caller_of(record_id)).send(None)
-            except Problem:
-                continue
-            except StopIteration as done:
-                self.invariants.check(worker)
-                agreed, _ = self.reference.records[shard].get(record_id, (None, b""))
-                if done.value.era > (agreed or absent).era:
-                    self._report_violation(
-                        f"future-era: node {worker.id} names era {done.value.era}"
-                    )
 
     def ask_for_share(
         self, node: SimNode, record_id: RecordId, era: Era, attempt: AttemptId

@@ -392,7 +392,6 @@ class SimClient:
     async def login(self, job: Job, *, forged: bool = False) -> None:
         """Send an attempt and its proof. Another client may end the era between the two."""
         guess = self._clients.new_attempt(job)
-        self._clients.api.check_eras(self._account(job).record_id)
         reply = await self._guess(job, guess)
         if reply.ok:
             await self._until_answered(job, self._make_proof(job, guess, reply, forged=forged))

@@ -79,9 +79,6 @@ index of the sending worker.
 class World:
     """Five nodes (or three) and the links between them."""
 
-    old_links: frozenset[int] = frozenset()
-    """Nodes that speak only the link versions of release 0.4.0."""
-
     def __init__(
         self,
         seed: int = 1,
@@ -464,10 +461,6 @@ class SimNetwork:
     def cut(self, peer: NodeId, reason: str) -> None:
         """Record that a peer broke the protocol."""
         self.world.cuts.append((self.worker.id, peer, reason))
-
-    def knows_conditions(self, peer: NodeId) -> bool:
-        """Whether both nodes speak version 4 of the link protocol."""
-        return self.world.old_links.isdisjoint((self.worker.id, peer))
 
     def workers_of(self, peer: NodeId) -> int:
         """The peer's number of workers."""

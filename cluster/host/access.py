@@ -14,7 +14,7 @@ from cluster.types import Access
 
 if TYPE_CHECKING:
     from cluster.host.components import HostComponents
-    from cluster.raft.state import Group, HostState, Peer
+    from cluster.raft.state import Group, HostState
 
 
 def disk_refuses(core: HostState, now: int) -> bool:
@@ -26,7 +26,7 @@ def disk_refuses(core: HostState, now: int) -> bool:
         and any(peer.serves_bits)
         and peer.write_ms < SLOW_DISK_MS
         and not peer.reluctant
-        and _peer_access(peer, Access.OPEN) is not Access.CLOSED
+        and peer.condition.access is not Access.CLOSED
         for peer in core.peers.values()
     )
     return faster >= core.config.threshold or core.disk.write_ms > MAX_DELAY_MS
@@ -52,19 +52,9 @@ def shard_access(parts: HostComponents, group: Group, now: int) -> Access:
     core = parts.core
     if not core.hears_leader(group, now):
         return Access.CLOSED
-    own = own_access(core, now)
     servers = [peer for peer in core.peers.values() if is_server(core, peer, group.shard, now)]
-    nodes = [_peer_access(peer, own) for peer in servers]
+    nodes = [peer.condition.access for peer in servers]
     if parts.shares.serves(group.shard):
-        nodes.append(own)
+        nodes.append(own_access(core, now))
     needed = core.config.threshold
     return sorted(nodes)[needed - 1] if len(nodes) >= needed else Access.CLOSED
-
-
-def _peer_access(peer: Peer, own: Access) -> Access:
-    """Up to 0.4.0, a node refuses clients while it is reluctant, and does not report its load."""
-    if peer.condition is not None:
-        return peer.condition.access
-    if peer.reluctant:
-        return Access.CLOSED
-    return Access.HINDERED if own is Access.HINDERED else Access.OPEN

@@ -38,7 +38,7 @@ from cluster.raft.messages import (
     decode_frame,
     shard_bits,
 )
-from cluster.raft.state import LEADER
+from cluster.raft.state import LEADER, UNKNOWN_CONDITION
 from cluster.state_hash import encode_hash
 from cluster.types import Access, ShardId
 
@@ -125,7 +125,7 @@ class PeerMessaging:
                     self._queue_condition(peer)
 
     def _queue_condition(self, peer: Peer) -> None:
-        if peer.connected and self._core.ports.network.knows_conditions(peer.node_id):
+        if peer.connected:
             peer.outbox.add(self._condition)
 
     def _queue_status(self, now: int) -> None:
@@ -270,7 +270,7 @@ class PeerMessaging:
         if peer.incarnation != hello.incarnation:
             peer.incarnation = hello.incarnation
             peer.welcomed = False  # it restarted: greet the new process too
-            peer.condition = None  # it may have been downgraded
+            peer.condition = UNKNOWN_CONDITION
         self._queue_all_marks(peer)
 
     def _on_welcome(self, peer: Peer, welcome: Welcome, incarnation: int) -> None:

@@ -201,7 +201,7 @@ class LedgerOffer(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_f
 
 
 class Condition(Struct, frozen=True, array_like=True, tag=14, forbid_unknown_fields=True):
-    """From link 4 on, this accompanies each status heartbeat, and is sent when it changes."""
+    """This accompanies each status heartbeat, and is sent when it changes."""
 
     access: Access
     """Whether clients get through to the sender."""

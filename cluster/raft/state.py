@@ -25,7 +25,7 @@ from cluster.limits import (
 )
 from cluster.raft.alarms import LEDGER_REFUSED, Alarms
 from cluster.raft.disk_speed import DiskSpeed
-from cluster.raft.messages import FrameError, Outbox, has_shard
+from cluster.raft.messages import Condition, FrameError, Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
 from cluster.schema import GroupRow, ShardMark
 from cluster.state_machine.log_entry import last_erasure
@@ -39,12 +39,15 @@ if TYPE_CHECKING:
     from cluster.membership.config import ClusterConfig
     from cluster.ports import Ports
     from cluster.raft.boot import GroupState
-    from cluster.raft.messages import Condition, StatusHeartbeat
+    from cluster.raft.messages import StatusHeartbeat
     from cluster.state_machine.overlay import Overlay
     from quorumvault_engines._engines import MultiRaft
 
 FOLLOWER, CANDIDATE, LEADER, PRE_CANDIDATE = range(4)
 ROLE_NAMES = ("follower", "candidate", "leader", "pre-candidate")
+
+UNKNOWN_CONDITION = Condition(Access.CLOSED, 0)
+"""A peer's condition until its process reports one: in doubt, the grace period pauses (I3)."""
 
 TermVote = tuple[int, int]
 
@@ -169,13 +172,12 @@ class Peer:
         self.reluctant = False
         self.serves_bits = b""
         self.ledger_bits = b""
-        self.condition: Condition | None = None
-        """Releases up to 0.4.0 send none."""
+        self.condition = UNKNOWN_CONDITION
 
     @property
     def write_ms(self) -> int:
-        """How long its writes take; 0 if they are fast, or if it does not tell."""
-        return 0 if self.condition is None else self.condition.write_ms
+        """How long its writes take; 0 if they are fast."""
+        return self.condition.write_ms
 
     def delay_ms(self, now: int) -> int:
         """How much later than usual its answers may come."""

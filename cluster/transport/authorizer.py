@@ -21,15 +21,7 @@ from cluster.transport.certificates import (
     restore_mark,
 )
 from cluster.transport.dial import WrongServerError
-from cluster.transport.framing import (
-    LIFE_HEADER,
-    LINK_1,
-    LINK_2,
-    LINK_3,
-    LINK_4,
-    WORKER_HEADER,
-    WireError,
-)
+from cluster.transport.framing import LIFE_HEADER, WORKER_HEADER, WireError
 from cluster.transport.listening import caller_address
 from cluster.workers import MAX_WORKERS, WorkerSlot
 
@@ -78,10 +70,6 @@ class PeerAuthorizer:
         }
         """The headers that name this node's life id and worker. They are sent with every request to
         a peer, and with every response that opens a link or carries a snapshot."""
-        older = (LINK_2,) if cluster.epoch else (LINK_2, LINK_1)
-        self.protocols = (LINK_4, LINK_3, *older) if worker.count == 1 else (LINK_4, LINK_3)
-        """The link versions, newest first. A restored vault omits version 1, because a listener
-        that speaks only that version does not check the life id."""
         self._node_id = node_id
         self._worker = worker
         self._revoked = revoked

@@ -24,13 +24,8 @@ CHANNELS: Final = (HOST_CHANNEL, SERVICE_CHANNEL)
 
 LINK_PATH: Final = "/peer/link"
 SNAPSHOT_PATH: Final = "/peer/snapshots"
-LINK_1: Final = "quorumvault-link-1"
-LINK_2: Final = "quorumvault-link-2"
-"""Version 2 has the same frames, and its listener checks LIFE_HEADER (versions.md, Links)."""
-LINK_3: Final = "quorumvault-link-3"
-"""From version 3 on, both ends read WORKER_HEADER, and send only frames for their common shards."""
-LINK_4: Final = "quorumvault-link-4"
-"""From version 4 on, a frame of the Raft host may have the item `Condition`."""
+LINK_VERSIONS: Final = ("quorumvault-link-4",)
+"""The WebSocket subprotocols that a node offers, newest first (versions.md, Links)."""
 LIFE_HEADER: Final = "Quorumvault-Life"
 WORKER_HEADER: Final = "Quorumvault-Worker"
 """Its value is `index/count`, which determines the sender's shards. The default is `0/1`."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import WSMsgType, web
 
 from cluster.transport.abort import abort_transport
-from cluster.transport.framing import LINK_PATH, MAX_MESSAGE_BYTES, WireError, frames
+from cluster.transport.framing import LINK_PATH, LINK_VERSIONS, MAX_MESSAGE_BYTES, WireError, frames
 from cluster.transport.tcp import counters, socket_of
 
 if TYPE_CHECKING:
@@ -33,6 +33,9 @@ BUSY_BYTES: Final = 1024
 """A link gets a pong if this many bytes arrive within CHECK_S. An idle link carries fewer bytes."""
 CLOSE_TIMEOUT_S: Final = 0.2
 
+UPGRADE_STEP: Final = (
+    "upgrade all nodes to 0.9.0 first, or stop all five and start the new release on their data"
+)
 _log = logging.getLogger("quorumvault.links")
 
 
@@ -77,16 +80,19 @@ class IncomingLinks:
         if self._on_frame is None:
             raise web.HTTPServiceUnavailable(text="starting or stopping\n")
         websocket = web.WebSocketResponse(
-            protocols=self._authorizer.protocols,
+            protocols=LINK_VERSIONS,
             autoping=False,
             autoclose=False,
             compress=False,
             max_msg_size=MAX_MESSAGE_BYTES,
             timeout=CLOSE_TIMEOUT_S,
         )
-        if not websocket.can_prepare(request).protocol:
-            spoken = ", ".join(self._authorizer.protocols)
-            raise web.HTTPBadRequest(text=f"this node speaks {spoken}\n")
+        handshake = websocket.can_prepare(request)
+        if not handshake.protocol:
+            reason = f"node {peer} offers none of {', '.join(LINK_VERSIONS)}: {UPGRADE_STEP}"
+            if handshake.ok:  # Otherwise a peer only asks why it was refused.
+                _log.warning("peer listener: refused a link: %s", reason)
+            raise web.HTTPBadRequest(text=f"{reason}\n")
         websocket.headers.update(self._authorizer.greeting)
         await websocket.prepare(request)
         transport = request.transport

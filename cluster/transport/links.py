@@ -20,7 +20,7 @@ from cluster.raft.worker_frames import FrameJoiner
 from cluster.transport.authorizer import PeerAuthorizer
 from cluster.transport.bundle import LinkBundle
 from cluster.transport.certificates import client_context, server_context
-from cluster.transport.framing import HOST_CHANNEL, LINK_4
+from cluster.transport.framing import HOST_CHANNEL
 from cluster.transport.incoming import IncomingLinks
 from cluster.transport.outgoing import OutgoingLink
 from cluster.transport.snapshot_stream import SnapshotFetcher, SnapshotServer
@@ -314,11 +314,6 @@ class PeerLinks:
         bundle = self._outgoing.get(peer)
         return 1 if bundle is None else bundle.workers
 
-    def protocol_of(self, peer: NodeId) -> str | None:
-        """Return the protocol version of the links, or None if none has reached the peer yet."""
-        bundle = self._outgoing.get(peer)
-        return None if bundle is None else bundle.first.protocol
-
     async def read_clock(self, peer: NodeId) -> float | None:
         """See `OutgoingLink.read_clock`."""
         bundle = self._outgoing.get(peer)
@@ -409,10 +404,6 @@ class HostNetwork:
     def workers_of(self, peer: NodeId) -> int:
         """See `Network`."""
         return self._links.workers_of(peer)
-
-    def knows_conditions(self, peer: NodeId) -> bool:
-        """See `Network`."""
-        return self._links.protocol_of(peer) == LINK_4
 
     def fetch_snapshot(
         self,

@@ -36,6 +36,7 @@ from cluster.transport.framing import (
     HEAD_BYTES,
     LINK_BUFFER_BYTES,
     LINK_PATH,
+    LINK_VERSIONS,
     MAX_MESSAGE_BYTES,
     MESSAGE_BYTES,
     WireError,
@@ -150,8 +151,6 @@ class OutgoingLink:
         self.drops = 0
         self.failures = 0
         """The number of lost connections and failed attempts."""
-        self.protocol: str | None = None
-        """The link version of the last connection."""
         self.connects = 0
         self.frames = 0
         self.bytes = 0
@@ -302,7 +301,7 @@ class OutgoingLink:
                         self._url,
                         ssl=self.context,
                         server_hostname=server_name(self.shard),
-                        protocols=self._authorizer.protocols,
+                        protocols=LINK_VERSIONS,
                         headers=self._authorizer.greeting,
                         autoping=False,
                         autoclose=False,
@@ -382,8 +381,8 @@ class OutgoingLink:
             raise LinkLostError("this link is closing")
         tls = websocket.get_extra_info("ssl_object")
         self._verify(None if tls is None else tls.getpeercert(binary_form=True))
-        if websocket.protocol not in self._authorizer.protocols:
-            raise LinkLostError(f"the peer speaks none of {', '.join(self._authorizer.protocols)}")
+        if websocket.protocol not in LINK_VERSIONS:
+            raise LinkLostError(f"the peer speaks none of {', '.join(LINK_VERSIONS)}")
         try:
             self._on_worker(self, self._authorizer.counterpart(self._peer_greeting))
         except WireError as error:
@@ -393,7 +392,6 @@ class OutgoingLink:
         connection.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         self._last_heard_at = asyncio.get_running_loop().time()
         self._schedule_liveness_check(self._last_heard_at + PING_EVERY_S)
-        self.protocol = websocket.protocol
         self.connects += 1
         self._connected = True
         if self.last_reason:

@@ -159,16 +159,6 @@ OPERATIONS: Final = (
         " `locked`, and absent in `none`.",
     ),
     ApiOperation(
-        "getEra",
-        "GET",
-        "/v1/era",
-        "Read the era and the registration from this node's own copy, which may be out of date."
-        " Only clients of release 0.5.0 and earlier call this.",
-        api.EraAnswer,
-        (Code.NO_QUORUM, Code.HSM_UNAVAILABLE),
-        _RESTORE | _MANAGE,
-    ),
-    ApiOperation(
         "deleteRecord",
         "DELETE",
         "/v1/record",

@@ -1,6 +1,6 @@
-"""Handles `GET` and `DELETE /v1/record`, and `GET /v1/era`.
+"""Handles `GET` and `DELETE /v1/record`.
 
-The first two go through the log, so they are linearizable. The third is an exception to I7.
+Both go through the log, so they are linearizable (I7).
 An answer has the state and hashes of what is sealed, never sealed bytes or keys (I11). Nothing is
 charged.
 """
@@ -28,7 +28,6 @@ from quorumvault_engines.api import (
     MOVED,
     Bytes32,
     DeletionAnswer,
-    EraAnswer,
     PendingAnswer,
     RecordAnswer,
 )
@@ -63,36 +62,6 @@ async def read(context: CallContext, caller: Caller) -> RecordAnswer:
         guesses_remaining=UNSET if remaining is None else remaining,
         record_id=Bytes32(record_id),
     )
-
-
-async def applied_era(context: CallContext, caller: Caller) -> EraAnswer:
-    """Answer `GET /v1/era` without a Barrier: the era may be a past one, but never a future one."""
-    if problem := reason_not_to_vouch(context, caller.record_id):
-        raise problem
-    record, _ = context.replica.view(caller.record_id)
-    active = record.active
-    return EraAnswer(record.era, UNSET if active is None else Bytes32(active.registration_id))
-
-
-def reason_not_to_vouch(context: CallContext, record_id: bytes) -> Problem | None:
-    """Why this node must not answer from its own copy of the record; None if it may.
-
-    A node that would not give a share from its state does not vouch for that state either (I9).
-    Nor does one that is cut off from its peers. Its old era would look like a contradiction, which
-    it could not clear up, so the client would not sign a proof that it signs if the node is dead.
-    """
-    if context.replica.nodes_heard() < context.cluster.threshold:
-        return Problem(
-            Code.NO_QUORUM,
-            "this node is cut off from its peers, so it does not confirm an era; ask another node",
-        )
-    servers = context.replica.share_servers(record_id)
-    if all(each.node_id != context.node_id for each in servers):
-        return Problem(
-            Code.HSM_UNAVAILABLE,
-            "this node gives no shares now, so it does not confirm an era; ask another node",
-        )
-    return None
 
 
 async def stored_content(

@@ -214,7 +214,9 @@ async def _confirm(
     record, index = replica.view(record_id)
     if record.active is None or record.active.registration_id != registration_id:
         return None
-    if records.reason_not_to_vouch(context, record_id):
+    # A node that is cut off, or would give no share from its state, does not vouch for it (I9).
+    is_server = any(each.node_id == context.node_id for each in replica.share_servers(record_id))
+    if not is_server or replica.nodes_heard() < context.cluster.threshold:
         return None
     return RegistrationAnswer(
         state="active",

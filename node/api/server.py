@@ -303,9 +303,6 @@ class Api:
             arguments.append(fields := decode_body(operation.body, body))
         elif body:
             raise malformed("body", "this call has none; leave it out")
-        if operation.name == "getEra":
-            with self._queue.at_once(caller.tenant, record_id):
-                return encode(await records.applied_era(self._context, caller))
         continues = partial(continues_a_call, self._context, record_id, fields, self._shares)
         places = REGISTRATION_PLACES if operation.name == "startRegistration" else 1
         async with self._queue.turn(caller.tenant, record_id, continues, places):

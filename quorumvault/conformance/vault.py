@@ -58,8 +58,7 @@ class HonestVault:
         key_seed: of the OPAQUE key pair and the seats' signing keys.
         replaced: by seat, the id that its node shows in `GET /v1/vault` instead.
         down, hsm_unavailable, bad_shares: nodes with that fault.
-        old_nodes: nodes of a release without `GET /v1/era`, and without `content` in the answers
-            to a PUT and an activation.
+        old_nodes: nodes that leave `content` out of the answers to a PUT and an activation.
         unsigned: nodes of a release that does not sign its shares.
         two_step: nodes of a release that takes no `signature` in a PUT, like those above.
         knows_pins: false for a release that refuses the parameter `pins`, as `old_nodes` do.
@@ -171,7 +170,6 @@ class HonestVault:
             "attempt": self._attempt,
             "proof": self._proof,
             "record": self._look,
-            "era": self._era,
             "delete": self._delete,
         }
         return handlers[call.step](call)
@@ -412,15 +410,6 @@ class HonestVault:
         if self.record and self.record.pending:
             fields["pending"] = self._described(call.node, self.record.pending)
         return ok(**fields, receipt=self.receipt())
-
-    def _era(self, call: Call) -> Reply:
-        if call.node in self.old_nodes:
-            return problem(404, "not-found")
-        if call.node in self.hsm_unavailable:
-            return problem(503, "hsm-unavailable")
-        if self.active is None:
-            return ok(era=self.era)
-        return ok(era=self.era, registration_id=self.active.registration_id)
 
     def _described(self, node: int, registration: Registration) -> dict[str, str]:
         rid = registration.registration_id

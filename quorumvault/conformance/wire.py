@@ -24,7 +24,6 @@ STEPS: Final = {
     "attempt": "attempt",
     "prove": "proof",
     "getRecord": "record",
-    "getEra": "era",
     "deleteRecord": "delete",
 }
 """Short names of the operations, as in the names of scenarios."""

@@ -6,6 +6,7 @@ import pytest
 
 from chaos.sim import SECOND, Account, World
 from cluster.api import Give
+from cluster.host.peers import PeerMessaging
 from cluster.limits import MAX_GRACE_EXTENSION_NS, OVERLOAD_HOLD_NS
 from cluster.state_machine.commands import Attributed, Expire
 from cluster.state_machine.grace import GracePeriods
@@ -71,13 +72,10 @@ def seconds_until_locked(world, account):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("trouble", "old"), [*((each, False) for each in TROUBLES), ("short of space", True)]
-)
-def test_the_grace_period_stops_while_three_nodes_are_in_trouble_but_not_for_two(trouble, old):
-    world = World(grace_s=2.0)
-    world.old_links = frozenset(world.nodes if old else ())
-    account = full(world.start())
+@pytest.mark.parametrize("trouble", TROUBLES)
+def test_the_grace_period_stops_while_three_nodes_are_in_trouble_but_not_for_two(trouble):
+    world = World(grace_s=2.0).start()
+    account = full(world)
     troubled = followers(world)[:3]
     for node in troubled:
         TROUBLES[trouble](node.host, True)
@@ -86,12 +84,32 @@ def test_the_grace_period_stops_while_three_nodes_are_in_trouble_but_not_for_two
     assert 1 < seconds_until_locked(world, account) < 3.5
 
 
-@pytest.mark.parametrize("old", [False, True])
-def test_overload_that_comes_in_waves_extends_the_grace_period(old):
-    world = World(grace_s=1.0)
-    world.old_links = frozenset(world.nodes if old else ())
-    account = full(world.start())
-    for node in [world.nodes[world.leader()]] if old else followers(world)[:3]:
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_peer_counts_as_closed_until_it_reports_its_condition(monkeypatch, restarts):
+    silent, report = set() if restarts else {1, 2, 3, 4, 5}, PeerMessaging._queue_condition
+
+    def report_unless_silent(messaging, peer):
+        if messaging._core.config.node_id not in silent:
+            report(messaging, peer)
+
+    monkeypatch.setattr(PeerMessaging, "_queue_condition", report_unless_silent)
+    world = World(grace_s=2.0).start()
+    if restarts:
+        for node in followers(world)[:3]:
+            silent.add(node.id)
+            node.crash()
+            node.start()
+        world.until(world.settled)
+    account = full(world)
+    world.run(4)
+    silent.clear()
+    assert 1 < seconds_until_locked(world, account) < 4
+
+
+def test_overload_that_comes_in_waves_extends_the_grace_period():
+    world = World(grace_s=1.0).start()
+    account = full(world)
+    for node in followers(world)[:3]:
         for second in range(4):
             wave = partial(node.host.set_overloaded, overloaded=second % 2 == 0)
             world.at(second * SECOND, wave)

@@ -16,7 +16,6 @@ from cluster.membership.cluster_file import save
 from cluster.transport.outgoing import DEAD_AFTER_S, MAX_ROUND_TRIP_S, PING_AFTER_S
 from tests.support.cluster.runtime_vault import Vault, VaultNode
 from tests.support.cluster.wire import Wire
-from tests.support.releases import COMMITS
 from tests.support.waiting import until
 from tools.bench.builds import CHECKOUT, Build
 
@@ -109,12 +108,13 @@ async def test_late_answers_do_not_keep_a_silent_link_open(pair: Pair) -> None:
 
 
 OTHER_PROCESS = """
-import asyncio, importlib, sys
+import asyncio, sys
 from pathlib import Path
 from cluster.membership.cluster_file import load
+from tests.support.cluster.runtime_vault import Vault
 
 async def main():
-    vault = importlib.import_module(sys.argv[1]).Vault(Path(sys.argv[2]), 3)
+    vault = Vault(Path(sys.argv[1]), 3)
     vault.mesh.cluster = load(vault.root / "cluster.json")
     await vault.start(2)
     while await asyncio.to_thread(sys.stdin.readline):
@@ -124,13 +124,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.parametrize("release", ["this", "0.3.0"])
-async def test_a_peer_keeps_its_links_until_it_is_paused(release: str, tmp_path: Path) -> None:
-    """Release 0.3.0 always pings, and closes a link on which it gets no pongs."""
-    build, module = Build(source=CHECKOUT), Vault.__module__
-    if release == "0.3.0":
-        build = Build.of(COMMITS[release], tmp_path / "source")
-        module = "tests.cluster.test_runtime"
+async def test_a_peer_keeps_its_links_until_it_is_paused(tmp_path: Path) -> None:
     vault = Vault(tmp_path, nodes=3)
     save(tmp_path / "cluster.json", vault.mesh.cluster)
     vault.mesh.tls(2)
@@ -139,8 +133,8 @@ async def test_a_peer_keeps_its_links_until_it_is_paused(release: str, tmp_path:
         await vault.start(1, 3)
         closing.push_async_callback(vault.stop)
         peer = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-c", OTHER_PROCESS, module, tmp_path),
-            env=build.environment(),
+            *(sys.executable, "-c", OTHER_PROCESS, tmp_path),
+            env=Build(source=CHECKOUT).environment(),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )

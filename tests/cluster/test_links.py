@@ -31,9 +31,9 @@ from cluster.transport.certificates import (
 )
 from cluster.transport.framing import (
     CHANNELS,
-    LINK_1,
     LINK_BUFFER_BYTES,
     LINK_PATH,
+    LINK_VERSIONS,
     MAX_MESSAGE_BYTES,
     SNAPSHOT_PATH,
     WireError,
@@ -209,7 +209,7 @@ async def dialled(node: LinkNode, tls: TlsFiles, path: str = LINK_PATH, **option
     """Open a WebSocket to a node's peer listener with the certificate in `tls`."""
     context = client_context(tls.ca, tls.cert, tls.key)
     url = f"https://{node.cluster.node(node.node_id).peer}{path}"
-    options.setdefault("protocols", (LINK_1,))
+    options.setdefault("protocols", LINK_VERSIONS)
     async with (
         aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context)) as session,
         session.ws_connect(url, max_msg_size=0, **options) as websocket,
@@ -290,13 +290,24 @@ async def test_a_peer_that_answers_as_another_node_gets_no_frame(
     assert 2 not in one.heard.up
 
 
-async def test_a_peer_with_another_wire_version_is_refused(mesh: Mesh) -> None:
+@pytest.mark.parametrize("offered", [(), (1,), (3, 2, 1), (5,)], ids=str)
+async def test_a_peer_without_link_4_is_refused_and_the_log_names_the_step(mesh, caplog, offered):
     one = mesh.node(1)
     await one.start()
-    with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
-        async with dialled(one, mesh.tls(2), protocols=("quorumvault-link-0",)):
+    protocols = [f"quorumvault-link-{version}" for version in offered]
+    with pytest.raises(aiohttp.WSServerHandshakeError, match=r"^400"):
+        async with dialled(one, mesh.tls(2), protocols=protocols):
             pass
-    assert refused.value.status == 400
+    assert "node 2 offers none of quorumvault-link-4: upgrade all nodes to 0.9.0" in caplog.text
+
+
+@pytest.mark.parametrize("offered", [(4, 3, 2, 1), (5, 4)], ids=["0.9.0", "a later release"])
+async def test_a_peer_that_offers_further_versions_gets_link_4(mesh, offered):
+    one = mesh.node(1)
+    await one.start()
+    protocols = [f"quorumvault-link-{version}" for version in offered]
+    async with dialled(one, mesh.tls(2), protocols=protocols) as websocket:
+        assert websocket.protocol == "quorumvault-link-4"
 
 
 # ---- hostile peers

@@ -29,13 +29,13 @@ def connections(monkeypatch):
 @pytest.mark.parametrize("repeatedly", [False, True], ids=["once", "at every later step"])
 @pytest.mark.parametrize("ending", ["wrong worker", "cut", "closed by peer", "refused by peer"])
 async def test_a_link_that_is_cancelled_at_any_step_closes_its_connection(
-    mesh, connections, ending, repeatedly
+    mesh, connections, ending, repeatedly, monkeypatch
 ):
     one, two = mesh.node(1).links, mesh.node(2)
     await two.listen()
     two.links._incoming.start(print)
     if ending == "refused by peer":
-        two.links._authorizer.protocols = ("another",)
+        monkeypatch.setattr("cluster.transport.incoming.LINK_VERSIONS", ("another",))
 
     def end(link, _worker):
         if ending == "wrong worker":

@@ -1,4 +1,4 @@
-"""Links are negotiated, and nodes of two lives of a vault never talk."""
+"""Nodes of two lives of a vault never talk."""
 
 from __future__ import annotations
 
@@ -8,13 +8,11 @@ import pytest
 
 from cluster.transport import http_client
 from cluster.transport.certificates import client_context, node_uri
-from cluster.transport.framing import LINK_1, LINK_PATH, SNAPSHOT_PATH
-from cluster.transport.links import HostNetwork
+from cluster.transport.framing import LINK_PATH, SNAPSHOT_PATH
 from tests.support.cluster.link_mesh import (
     CLUSTER_ID,
     LinkNode,
     Mesh,
-    speak_link_1,
     until_refused,
     write_tls,
 )
@@ -36,30 +34,21 @@ async def fetches(node: LinkNode, source: LinkNode) -> bool:
     return await done
 
 
-@pytest.mark.parametrize("epoch", [0, 7], ids=["with the first release", "restored"])
+@pytest.mark.parametrize("epoch", [0, 7], ids=["never restored", "restored"])
 async def test_nodes_of_one_life_exchange_frames_and_snapshots(mesh, epoch):
     one, two = node_of(mesh, 1, epoch), node_of(mesh, 2, epoch)
-    if not epoch:
-        speak_link_1(two)
     await asyncio.gather(one.start(), two.start())
     for sender, receiver in ((one, two), (two, one)):
         await sender.heard.wait_for(lambda node=sender: node.heard.up)
         sender.links.send(receiver.node_id, 1, b"frame")
         await receiver.heard.wait_for(lambda node=receiver: node.heard.frames)
         assert await fetches(sender, receiver)
-        network = HostNetwork(sender.links, lambda call: call())
-        assert network.knows_conditions(receiver.node_id) == bool(epoch)
 
 
-@pytest.mark.parametrize("first_release", [False, True])
-async def test_two_lives_with_the_same_epoch_refuse_each_other_and_keep_running(
-    mesh, first_release
-):
+async def test_two_lives_with_the_same_epoch_refuse_each_other_and_keep_running(mesh):
     one, two = node_of(mesh, 1, 7), node_of(mesh, 2, 7, nonce="1")
-    if first_release:
-        speak_link_1(two)
     await asyncio.gather(one.start(), two.start())
-    await until_refused(one, f"speaks {LINK_1}" if first_release else "different lives")
+    await until_refused(one, "different lives")
     await until_refused(two, "different lives")
     for node, other in ((one, two), (two, one)):
         assert not await fetches(node, other)

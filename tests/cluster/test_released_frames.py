@@ -41,7 +41,7 @@ FRAME = m.HostFrame(
 def as_sent() -> dict[str, str]:
     payload = m.encode_frame(FRAME)
     message = framing.head(framing.HOST_CHANNEL, payload) + payload
-    return {"link": framing.LINK_4, "message": message.hex()}
+    return {"link": framing.LINK_VERSIONS[0], "message": message.hex()}
 
 
 @pytest.mark.parametrize("release", since("0.5.0"))

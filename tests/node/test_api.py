@@ -292,7 +292,6 @@ async def test_a_weak_proof_key_is_refused(edge, shape):
 EVERY_CALL = [
     *CALLS.values(),
     ("GET", "/v1/record"),
-    ("GET", "/v1/era"),
     ("DELETE", "/v1/record?era=0"),
 ]
 
@@ -352,7 +351,7 @@ async def test_the_algorithm_comes_from_the_key_and_never_from_the_token_header(
     [
         (
             "vault:restore",
-            {"/v1/attempts", f"/v1/attempts/{ZERO_ID}/proof", "/v1/record", "/v1/era"},
+            {"/v1/attempts", f"/v1/attempts/{ZERO_ID}/proof", "/v1/record"},
         ),
         (
             "vault:manage",
@@ -362,7 +361,6 @@ async def test_the_algorithm_comes_from_the_key_and_never_from_the_token_header(
                 f"/v1/registrations/{ZERO_ID}/activation",
                 "/v1/record",
                 "/v1/record?era=0",
-                "/v1/era",
             },
         ),
     ],
@@ -387,7 +385,7 @@ async def test_the_public_documents_need_no_token(edge):
     assert headers["X-Vault-Node"] == "1"
     status, document, _ = await edge.ask("GET", "/openapi.json", token=None)
     assert (status, document["openapi"]) == (200, "3.1.0")
-    assert len(document["paths"]) == 10
+    assert len(document["paths"]) == 9
 
 
 async def test_the_vault_document_mentions_a_restore_only_after_one(edge):
@@ -718,5 +716,4 @@ async def test_an_overloaded_node_says_so_and_still_finishes_what_it_has_charged
         assert (await edge.ask("GET", "/v1/vault"))[1]["overloaded"] is True
         warning = await edge.problem("GET", f"/v1/record?pins={await pins_of(edge)}")
         assert (warning["overloaded"], "without pins" in warning["detail"]) == (True, True)
-        assert (await edge.ask("GET", "/v1/era"))[0] == 200
         assert (await edge.ask("POST", "/v1/attempts", {"ke1": b64u_encode(ke1)}))[1]["replayed"]

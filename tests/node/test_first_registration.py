@@ -243,7 +243,7 @@ async def test_other_data_that_is_pending_under_the_same_id_is_not_activated(pho
 
 
 @pytest.mark.parametrize("fault", ["cut off", "no share server", "no HSM"])
-async def test_a_node_that_would_not_confirm_an_era_confirms_nothing(phone, vault, made, fault):
+async def test_a_node_that_cannot_vouch_for_its_state_confirms_nothing(phone, vault, made, fault):
     await put(phone, made)
     node, vault.quorum = vault.nodes[2], False
     assert await result_of(put(phone, made, 2, confirm=True)) == "active"

@@ -97,14 +97,6 @@ async def test_the_owning_worker_learns_how_early_the_request_may_have_been_sent
     assert (status, body["replayed"]) == (200, False)
 
 
-async def test_the_owning_worker_names_the_era_and_refuses_in_doubt(two):
-    two.entry.host.records.clear()
-    status, body, _ = await two.edge.ask("GET", "/v1/era")
-    assert (status, body["era"]) == (200, 1)
-    two.owner.host.gives_shares = False
-    assert (await two.edge.ask("GET", "/v1/era"))[0] == 503
-
-
 def test_the_limits_of_a_sign_in_reach_the_owning_worker():
     caller = Caller("demo", "é", frozenset({"a"}), 1.5, bytes(32), SignInLimits(60, 3), 7)
     sent = msgspec.msgpack.encode(forwarding.Call("GET", b"/", caller, b"", 0))

@@ -17,8 +17,8 @@ from cluster.storage.snapshot_dir import SnapshotDirectory
 from cluster.transport import outgoing
 from cluster.transport.framing import (
     HOST_CHANNEL,
-    LINK_3,
     LINK_PATH,
+    LINK_VERSIONS,
     SERVICE_CHANNEL,
     WORKER_HEADER,
 )
@@ -30,7 +30,6 @@ from node.workers import dealer
 from node.workers.mesh import Mesh
 from tests.support.cluster import link_mesh
 from tests.support.cluster.client_hello import client_hello
-from tests.support.cluster.link_mesh import speak_link_1, until_refused
 from tests.support.node.api_client import until_closed
 from tests.support.waiting import until
 
@@ -152,15 +151,6 @@ async def test_a_peer_is_down_while_one_of_its_workers_refuses_the_certificate(n
     await check_every_shard([one], twos)
 
 
-async def test_workers_and_a_released_node_refuse_each_other(nodes):
-    (old,) = await nodes.start(1, 1)
-    speak_link_1(old)
-    workers = await nodes.start(2, 2)
-    for each in (old, *workers):
-        await until_refused(each, "speaks")
-        assert not each.heard.up
-
-
 @pytest.mark.parametrize("greeting", ["0/2", "2/2", "0/0", "8/9", "1", "-1/2", ""])
 async def test_a_greeting_without_a_shard_of_the_worker_is_refused(nodes, greeting):
     await nodes.start(1, 2)
@@ -168,7 +158,7 @@ async def test_a_greeting_without_a_shard_of_the_worker_is_refused(nodes, greeti
     options = {
         "ssl": nodes.node(2).links.contexts[0],
         "server_hostname": server_name(7),
-        "protocols": [LINK_3],
+        "protocols": LINK_VERSIONS,
     }
     async with aiohttp.ClientSession() as session:
         await (await session.ws_connect(url, headers={WORKER_HEADER: "1/2"}, **options)).close()

@@ -37,7 +37,6 @@ CALLS = {
     "attempt": ("/v1/attempts", "POST"),
     "prove": ("/v1/attempts/{attempt_id}/proof", "POST"),
     "getRecord": ("/v1/record", "GET"),
-    "getEra": ("/v1/era", "GET"),
     "deleteRecord": ("/v1/record", "DELETE"),
 }
 
@@ -168,7 +167,6 @@ def test_valid_calls_get_described_answers(
     assert account.attempt(5, right).code == "superseded"
     assert account.look(5).state == "active"
     era = account.look(1).era
-    assert client.must(account.url(1), "GET", "/v1/era")["era"] == era
     assert client.ask(account.url(2), "DELETE", f"/v1/record?era={era - 1}").code == "stale"
     client.must(account.url(2), "DELETE", f"/v1/record?era={era}")
     assert account.attempt(3, wrong).code == "not-registered"

@@ -24,7 +24,7 @@ on a running node returns the same API as OpenAPI 3.1. The client protocol has
   unknown field is refused.
 - A request carries a [token](../apps/tokens.md) of the tenant in `Authorization: Bearer <JWT>`.
   Attempts and proofs need the scope `vault:restore`. Registration and deletion need `vault:manage`.
-  Either scope allows `GET /v1/record` and `GET /v1/era`.
+  Either scope allows `GET /v1/record`.
 - The 401 for a refused token has `error="invalid_token"` in `WWW-Authenticate`. The 401 for
   `sign-in-required` has `error="insufficient_user_authentication"` (RFC 9470).
 - A node logs the `X-Request-Id` (1 to 64 characters of `A-Za-z0-9._-`) and returns it. The id

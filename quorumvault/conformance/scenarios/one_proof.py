@@ -204,7 +204,7 @@ def _old_nodes(trial: Trial) -> None:
 def _no_witness(trial: Trial) -> None:
     def refuse_reads(call: Call, answer: Answer) -> Reply:
         has_begun = any(each.step == "attempt" for each in trial.vault.calls)
-        return NO_QUORUM if has_begun and call.step in {"era", "record"} else answer()
+        return NO_QUORUM if has_begun and call.step == "record" else answer()
 
     trial.given_key()
     trial.vault.interfere = refuse_reads

@@ -19,7 +19,6 @@ from cluster.duties import Supervisor
 from cluster.membership.cluster_file import ClusterFile, NodeEntry
 from cluster.storage.snapshot_dir import SnapshotDirectory
 from cluster.transport.certificates import Authority, TlsFiles, create_authority, issue, node_uri
-from cluster.transport.framing import LINK_1
 from cluster.transport.links import PeerLinks
 from tests.support.machine import claim
 from tests.support.waiting import until
@@ -223,13 +222,6 @@ class Mesh:
 
     async def stop(self) -> None:
         await asyncio.gather(*(node.stop() for node in self.nodes.values()))
-
-
-def speak_link_1(node: LinkNode) -> None:
-    """Behave like the first release, which neither sends nor checks a life id."""
-    authorizer = node.links._authorizer
-    authorizer.protocols, authorizer.greeting = (LINK_1,), {}
-    authorizer.check_life = lambda *_: None
 
 
 async def until_refused(node: LinkNode, words: str) -> None:

@@ -378,9 +378,6 @@ def exchanges() -> dict[str, Exchange]:
                 "record_id": text["record_id"],
             },
         ),
-        "EraSeen": Exchange(
-            "GET /v1/era", None, {"era": standing["era"], "registration_id": registration}
-        ),
         "Attempted": Exchange(
             "POST /v1/attempts",
             {"ke1": text["ke1"]},

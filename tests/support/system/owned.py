@@ -15,7 +15,7 @@ import aiohttp
 
 from cluster.transport import certificates
 from cluster.transport.certificates import TlsFiles, client_context
-from cluster.transport.framing import LINK_1, LINK_PATH
+from cluster.transport.framing import LINK_PATH, LINK_VERSIONS
 from tests.support.system.plain_client import unb64
 
 if TYPE_CHECKING:
@@ -144,7 +144,7 @@ async def link(attack: CompromisedVault, node: int, files: TlsFiles) -> int:
     async with aiohttp.ClientSession() as session:
         try:
             async with session.ws_connect(
-                f"https://{address}{LINK_PATH}", ssl=context, protocols=(LINK_1,)
+                f"https://{address}{LINK_PATH}", ssl=context, protocols=LINK_VERSIONS
             ):
                 return 101
         except aiohttp.WSServerHandshakeError as error:
