@@ -28,19 +28,10 @@ groups:
           count by (vault) (quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
             unless on (instance) quorumvault_check{check="certificate"} == 0)
           or 0 * quorumvault:nodes:count or on () vector(0)
-      # The nodes that `cluster status` counts on (node/monitoring/usable.py). The long clause is for
-      # nodes before 0.9.0, which lack quorumvault_usable.
+      # The nodes that `cluster status` counts on (node/monitoring/usable.py).
       - record: quorumvault:nodes_usable:count
         expr: |-
-          count by (vault) (group by (vault, instance) (
-            quorumvault_usable == 1
-            or (
-              quorumvault_stepping == 1 and on (instance) avg by (instance) (quorumvault_peer_connected) >= 0.5
-              unless on (instance) (
-                quorumvault_usable
-                or quorumvault_check{check=~"hsm|quorum|caught-up|state-hash|certificate|client-listener|clock|public-certificate|tenant-keys"} == 0
-                or quorumvault_disk_room{room="full"} == 1
-                or quorumvault_shards_joining > 0))))
+          count by (vault) (group by (vault, instance) (quorumvault_usable == 1))
           or 0 * quorumvault:nodes:count or on () vector(0)
       # Nodes that do not answer Prometheus, although they have just served the probe. Several nodes
       # may have one dc. The window is longer than the `for` of MonitoringBlind, so that a slow probe
@@ -960,16 +951,6 @@ groups:
       # The usual losses that really happened. Only they become locks.
       - record: quorumvault:accounts_lost:explained15m
         expr: quorumvault:accounts_lost:increase15m < quorumvault:accounts_lost:usual15m or quorumvault:accounts_lost:usual15m
-      # No alert reads the next two rules. They remain for operators' own queries.
-      - record: tenant:quorumvault_tokens_accepted:sum
-        expr: |-
-          sum by (vault, tenant) (quorumvault_tenant_tokens_total{result="accepted"})
-      - record: quorumvault:tokens_of_no_tenant:increase1m
-        expr: |-
-          60 * (
-            sum by (vault) (rate(quorumvault_requests_total{code="token"}[5m]))
-              - sum by (vault) (rate(quorumvault_tenant_tokens_total{result!="accepted"}[5m]))
-            or sum by (vault) (rate(quorumvault_requests_total{code="token"}[5m])))
       # Either the probe's token fails, or failures have replaced the calls of a busy tenant. Anybody
       # can send bad tokens, so they count only while calls do not pass. An outage soon makes the tenant
       # look quiet, so the clause with ALERTS keeps the page while failures outnumber calls 400 to 1.

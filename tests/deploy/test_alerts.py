@@ -31,24 +31,6 @@ ALERTS = [rule for rule in ALL_RULES if "alert" in rule]
 ALERTMANAGER = ROOT / "deploy" / "alertmanager"
 SECTIONS = ["Meaning", "Impact", "Diagnosis", "Next steps"]
 OTHER_PAIRS = [("3", promtool_tests), ("2", beside_another_vault)]
-RELEASED_RECORDS = {
-    "quorumvault:nodes:count",
-    "quorumvault:nodes_taking_part:count",
-    "quorumvault:nodes_usable:count",
-    "quorumvault:nodes_unseen:count",
-    "link:quorumvault_link_faults:info",
-    "node:quorumvault_link_faults:count",
-    "cause:quorumvault_link_faults:info",
-    "quorumvault:failures_tolerated:min",
-    "tenant:quorumvault_tokens_accepted:sum",
-    "quorumvault:tokens_of_no_tenant:increase1m",
-    "instance:quorumvault_disk_commit_seconds:p99_rate5m",
-    "instance:quorumvault_loop_late_seconds:p99_rate5m",
-    "instance_route:quorumvault_request_seconds:p99_rate5m",
-    "instance:quorumvault_requests_failed:ratio_rate5m",
-    "quorumvault:accounts_lost:usual15m",
-}
-"""Those of 0.7.0 and of the dashboards of 0.8.0. Operators' queries may use them."""
 
 
 def name(rule):
@@ -126,7 +108,6 @@ def test_every_alert_has_a_severity_annotations_and_a_runbook(alert):
 def test_recorded_series_are_used_and_follow_the_naming_convention():
     used = " ".join(rule["expr"] for rule in ALL_RULES)
     used += " ".join(path.read_text() for path in (ROOT / "deploy" / "grafana").rglob("*.json"))
-    used += " ".join(RELEASED_RECORDS)
     for record in RECORDED:
         assert re.fullmatch(r"[a-z_]+:[a-z_]+:[a-z0-9_]+", record)
         assert record in used
@@ -149,8 +130,7 @@ def test_alertmanager_has_a_receiver_for_every_severity_and_inhibits_only_known_
     assert named <= set(map(name, ALERTS))
 
 
-def test_the_released_recording_rules_remain_and_none_reads_itself_or_a_later_one():
-    assert set(RECORDED) >= RELEASED_RECORDS
+def test_no_recording_rule_reads_itself_or_a_later_one():
     for group in yaml.safe_load(RULES.read_text())["groups"]:
         earlier = set()
         for rule in group["rules"]:

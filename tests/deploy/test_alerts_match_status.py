@@ -81,11 +81,8 @@ def share_givers(told):
     return sum(gives_shares(told[node]) for node in reached)
 
 
-def series(told, new_nodes):
-    """What Prometheus gets from nodes with these reports, and from the probe.
-
-    Only the `new_nodes` export whether they are usable, as nodes do since 0.9.0.
-    """
+def series(told):
+    """What Prometheus gets from nodes with these reports, and from the probe."""
     yield 'quorumvault_probe_timestamp_seconds{instance="probe"}', "0+60x3"
     yield "quorumvault_share_givers", f"{share_givers(told)}x3"
     yield "quorumvault_share_threshold", "3x3"
@@ -98,15 +95,11 @@ def series(told, new_nodes):
             ),
         }
         if report is not None:
+            takes_part = report.checks["quorum"].ok and report.groups[0].ledger_complete
             values |= {
                 f"quorumvault_stepping{{{own}}}": report.checks["raft"].ok,
-                f"quorumvault_shards_joining{{{own}}}": not report.groups[0].ledger_complete,
-                f'quorumvault_disk_room{{{own},room="{report.room}"}}': True,
+                f"quorumvault_usable{{{own}}}": Fitness.of(report).is_usable(takes_part=takes_part),
             }
-            if node in new_nodes:
-                takes_part = report.checks["quorum"].ok and report.groups[0].ledger_complete
-                is_usable = Fitness.of(report).is_usable(takes_part=takes_part)
-                values[f"quorumvault_usable{{{own}}}"] = is_usable
             for name, check in report.checks.items():
                 values[f'quorumvault_check{{{own},check="{name}"}}'] = check.ok
             for peer in report.peers:
@@ -114,7 +107,7 @@ def series(told, new_nodes):
         yield from ((name, f"{int(value)}x3") for name, value in values.items())
 
 
-def case(pair, new_nodes):
+def case(pair):
     told = f.five()
     for node, name in zip((4, 5), pair, strict=True):
         FAULTS.get(name, fails(name))(told, node)
@@ -126,9 +119,7 @@ def case(pair, new_nodes):
     return {
         "name": " and ".join(pair),
         "interval": "1m",
-        "input_series": [
-            {"series": name, "values": each} for name, each in series(told, new_nodes)
-        ],
+        "input_series": [{"series": name, "values": each} for name, each in series(told)],
         "promql_expr_test": [
             {"expr": expr, "eval_time": "3m", "exp_samples": [{"labels": "{}", "value": value}]}
             for expr, value in expected.items()
@@ -137,13 +128,11 @@ def case(pair, new_nodes):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("version", "new_nodes"), [("2", (1, 2, 4)), ("3", (3, 5))])
-def test_any_two_faults_leave_the_same_tolerance_and_page_only_if_it_is_0(
-    version, new_nodes, tmp_path
-):
+@pytest.mark.parametrize("version", PROMTOOLS)
+def test_any_two_faults_leave_the_same_tolerance_and_page_only_if_it_is_0(version, tmp_path):
     shown = {"record": "shown", "expr": TOLERATED}
     rules = with_records(ALERTS["QuorumAtRisk"], ALERTS["ShareGiversShort"], shown)
     (tmp_path / "rules.yml").write_text(yaml.safe_dump({"groups": [{"name": "a", "rules": rules}]}))
-    tests = {"rule_files": ["rules.yml"], "tests": [case(pair, new_nodes) for pair in PAIRS]}
+    tests = {"rule_files": ["rules.yml"], "tests": [case(pair) for pair in PAIRS]}
     (tmp_path / "test.yml").write_text(yaml.safe_dump(tests))
     run_tool(PROMTOOLS[version], "test", "rules", str(tmp_path / "test.yml"))

@@ -8,18 +8,23 @@ tests:
       - &up1 {series: 'up{job="quorumvault",instance="node-1"}', values: "1x10"}
       - &part1 {series: 'quorumvault_stepping{instance="node-1"}', values: "1x10"}
       - &link1 {series: 'quorumvault_peer_connected{instance="node-1",peer="9"}', values: "1x10"}
+      - &usable1 {series: 'quorumvault_usable{instance="node-1"}', values: "1x10"}
       - &up2 {series: 'up{job="quorumvault",instance="node-2"}', values: "1x10"}
       - &part2 {series: 'quorumvault_stepping{instance="node-2"}', values: "1x10"}
       - &link2 {series: 'quorumvault_peer_connected{instance="node-2",peer="9"}', values: "1x10"}
+      - &usable2 {series: 'quorumvault_usable{instance="node-2"}', values: "1x10"}
       - &up3 {series: 'up{job="quorumvault",instance="node-3"}', values: "1x10"}
       - &part3 {series: 'quorumvault_stepping{instance="node-3"}', values: "1x10"}
       - &link3 {series: 'quorumvault_peer_connected{instance="node-3",peer="9"}', values: "1x10"}
+      - &usable3 {series: 'quorumvault_usable{instance="node-3"}', values: "1x10"}
       - &up4 {series: 'up{job="quorumvault",instance="node-4"}', values: "1x10"}
       - &part4 {series: 'quorumvault_stepping{instance="node-4"}', values: "1x10"}
       - &link4 {series: 'quorumvault_peer_connected{instance="node-4",peer="9"}', values: "1x10"}
+      - &usable4 {series: 'quorumvault_usable{instance="node-4"}', values: "1x10"}
       - &up5 {series: 'up{job="quorumvault",instance="node-5"}', values: "1x10"}
       - &part5 {series: 'quorumvault_stepping{instance="node-5"}', values: "1x10"}
       - &link5 {series: 'quorumvault_peer_connected{instance="node-5",peer="9"}', values: "1x10"}
+      - &usable5 {series: 'quorumvault_usable{instance="node-5"}', values: "1x10"}
       - {series: 'quorumvault_share_givers{instance="node-1"}', values: "5x10"}
       - &threshold {series: 'quorumvault_share_threshold{instance="node-1"}', values: "3x10"}
     promql_expr_test:
@@ -35,18 +40,23 @@ tests:
       - *up1
       - *part1
       - *link1
+      - *usable1
       - *up2
       - *part2
       - *link2
+      - *usable2
       - *up3
       - *part3
       - *link3
+      - *usable3
       - *up4
       - *part4
       - *link4
+      - *usable4
       - *up5
       - *part5
       - *link5
+      - *usable5
       - {series: 'quorumvault_share_givers{instance="node-1"}', values: "4x10"}
       - *threshold
     promql_expr_test:
@@ -65,6 +75,7 @@ tests:
       - *up4
       - *up5
       - *part1
+      - {series: 'quorumvault_usable{instance="node-1"}', values: "0x10"}
       - {series: 'quorumvault_peer_connected{instance="node-1",peer="9"}', values: "0x10"}
       - {series: 'quorumvault_share_givers{instance="node-1"}', values: "5x10"}
       - *threshold
