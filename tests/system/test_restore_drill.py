@@ -8,9 +8,9 @@ import json
 import pytest
 
 from chaos.process import replacement, restore
-from chaos.restore_drill.drill import running
 from quorumvault.local.cluster import ClusterError, run
 from quorumvault.local.python_process import QUORUMVAULT
+from tools.restore_drill.drill import running
 
 pytestmark = pytest.mark.slow
 

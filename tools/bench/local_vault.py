@@ -15,7 +15,7 @@ from chaos.bench.nodes import Nodes
 from chaos.bench.report import Run, report_of
 from cluster.limits import ERASE_AFTER_START_NS, SECOND
 from quorumvault.local.cluster import SEATS
-from tools.bench.builds import Build, balance_leaders
+from tools.bench.builds import CHECKOUT, Build, balance_leaders
 from tools.bench.devices import CALLS, DeviceRun, Devices, measure_call
 from tools.bench.overload import OverloadRun
 
@@ -88,12 +88,17 @@ class LocalVault:
         return runs
 
     def measure_failover(self) -> dict[str, VaultRun]:
-        """Run the build's own `chaos.failover`, which makes a vault for it; raises BenchError."""
+        """Run tools/failover.py with the build's code, on a vault of its own; raises BenchError."""
         build = self._variant.build
-        argv = [str(build.python), "-m", "chaos.failover", f"--rounds={FAILOVERS}"]
+        argv = [
+            str(build.python),
+            "-P",
+            str(CHECKOUT / "tools/failover.py"),
+            f"--rounds={FAILOVERS}",
+        ]
         ended = subprocess.run(argv, env=build.environment(), capture_output=True, check=False)
         if ended.returncode:
-            raise BenchError(f"chaos.failover failed:\n{ended.stderr.decode(errors='replace')}")
+            raise BenchError(f"tools.failover failed:\n{ended.stderr.decode(errors='replace')}")
         return {"failover": msgspec.json.decode(ended.stdout, type=FailoverRun)}
 
     def report(self) -> BenchReport:

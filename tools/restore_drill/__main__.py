@@ -8,11 +8,11 @@ import sys
 import tempfile
 from pathlib import Path
 
-from chaos.restore_drill import slowdown
-from chaos.restore_drill.drill import running
 from cluster.membership.cluster_file import MAX_SHARDS
 from quorumvault.errors import VaultError
 from quorumvault.local.cluster import ClusterError
+from tools.restore_drill import slowdown
+from tools.restore_drill.drill import running
 
 
 async def _run(root: Path, options: argparse.Namespace) -> list[str]:
@@ -31,7 +31,7 @@ async def _run(root: Path, options: argparse.Namespace) -> list[str]:
 
 def main() -> None:
     """Exit code 1 if a step fails or a figure is not the promised one."""
-    parser = argparse.ArgumentParser(prog="python -m chaos.restore_drill", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tools.restore_drill", description=__doc__)
     parser.add_argument("--accounts", type=int, default=200, help="default: 200")
     parser.add_argument("--shards", type=int, default=16, help="default: 16")
     parser.add_argument("--clients", type=int, default=8, help="of the load; default: 8")

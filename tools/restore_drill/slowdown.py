@@ -11,14 +11,14 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from chaos.process import restore
-from chaos.restore_drill.users import Load
 from quorumvault.local.python_process import spawn_context
+from tools.restore_drill.users import Load
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from chaos.restore_drill.drill import Drill
-    from chaos.restore_drill.users import Call
+    from tools.restore_drill.drill import Drill
+    from tools.restore_drill.users import Call
 
 SECONDS: Final = 100
 MIN_ROUNDS: Final = 2

@@ -1,6 +1,6 @@
 """Measures how long an account has no service when the node that leads its shard dies.
 
-Run `python -m chaos.failover --wan world --rounds 10 --dead 1`. Each round kills the leader (and
+Run `python -m tools.failover --wan world --rounds 10 --dead 1`. Each round kills the leader (and
 other nodes up to `--dead`), reads the record at a running node until it answers, and starts the
 dead nodes again. The result is one line of JSON with times in seconds.
 """

@@ -12,9 +12,9 @@ import aiohttp
 
 from chaos import witness
 from chaos.process import restore
-from chaos.restore_drill.users import PATIENCE_S, POLL_S, Load, Users, for_all, key_of, password_of
 from cluster.types import EPOCH_SPAN
 from quorumvault.local.cluster import ProcessCluster, answers
+from tools.restore_drill.users import PATIENCE_S, POLL_S, Load, Users, for_all, key_of, password_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Sequence

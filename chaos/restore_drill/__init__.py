@@ -1,1 +1,0 @@
-"""Loses a vault of five processes and restores it: `python -m chaos.restore_drill`."""
