@@ -219,8 +219,7 @@ class Worker:
         opened, pair, config = self._opened, running.pair, _own_share(running.config)
         if pair.authorities != self._pair.authorities:
             self._change_authorities(pair)
-        replace_certificate(self.links.contexts, pair.cert_pem, pair.key_pem)
-        replace_certificate([opened.client_tls], pair.client_cert_pem(opened.entry), pair.key_pem)
+        replace_certificate([*self.links.contexts, opened.client_tls], pair.cert_pem, pair.key_pem)
         public_certificate.serve(opened.client_tls, running.public, pair.own)
         self._pair = pair
         logs.threshold.set(config.log.level)

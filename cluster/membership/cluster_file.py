@@ -87,8 +87,8 @@ class NodeEntry(Struct, frozen=True, forbid_unknown_fields=True):
     """A member: its Raft id, seat in the threshold scheme, data center and four listeners.
 
     Addresses are "host:port", with an IPv6 host in brackets. `joined` is the revision that added
-    the node, 0 for founding nodes. `known_as` is the id of a former node of this seat, which the
-    node shows to clients in place of its own. `moves` counts the changes of its addresses.
+    the node, 0 for founding nodes. `known_as` is the id of a former node of this seat, which only
+    release 0.9.0 shows to clients. `moves` counts the changes of its addresses.
     """
 
     id: Annotated[NodeId, Meta(ge=1, le=MAX_NODE_ID)]
@@ -106,11 +106,6 @@ class NodeEntry(Struct, frozen=True, forbid_unknown_fields=True):
     def addresses(self) -> dict[str, str]:
         """The address of each listener."""
         return {"peer": self.peer, "client": self.client, "admin": self.admin, "ops": self.ops}
-
-    @property
-    def public_id(self) -> NodeId:
-        """The id in the certificate of the client listener, and in `GET /v1/vault`."""
-        return self.id if self.known_as is UNSET else self.known_as
 
 
 class Retired(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

@@ -26,8 +26,8 @@ EXIT_NODE_NOT_INFORMED: Final = 4
 def replace(stack: Stack, options: Sequence[str]) -> None:
     """Give SEAT a node with a new id, token and disk."""
     seat = int(settings.SEAT.read(os.environ) or 0)
-    if not seat or not {*options} <= {"--dry-run", "--keep-client-id"}:
-        raise StackError('usage: make replace SEAT=1..5 [ARGS="--dry-run --keep-client-id"]')
+    if not seat or not {*options} <= {"--dry-run"}:
+        raise StackError("usage: make replace SEAT=1..5 [ARGS=--dry-run]")
     preflight.need_vault(stack)
     stack.choose_settings()
     preflight.no_restore(stack)

@@ -143,8 +143,8 @@ class Api:
             suite=SUITE,
             ksf=KSF,
             limit=cluster.limit,
-            node=self._context.cluster.node(self._context.node_id).public_id,
-            nodes=tuple(NodePlace(each.public_id, each.seat, each.dc) for each in cluster.nodes),
+            node=self._context.node_id,
+            nodes=tuple(NodePlace(each.id, each.seat, each.dc) for each in cluster.nodes),
             restored=UNSET if restore is UNSET else Restored(restore.epoch, restore.guesses),
         )
         self._documents["/v1/vault"] = encode(answer)

@@ -77,18 +77,6 @@ class TlsPair:
         chain = (self.own, *intermediates_of(self.chain))
         return min(chain, key=lambda each: each.not_valid_after_utc)
 
-    @property
-    def alias(self) -> x509.Certificate | None:
-        """The certificate with the id of a former node: a second one of the same key."""
-        key = self.own.public_key()
-        others = (each for each in self.chain if each != self.own)
-        return next((each for each in others if each.public_key() == key), None)
-
-    def client_cert_pem(self, entry: NodeEntry) -> bytes:
-        """The certificate of the client listener."""
-        alias = None if entry.public_id == entry.id else self.alias
-        return self.cert_pem if alias is None else to_pem([alias, *intermediates_of(self.chain)])
-
     def trusts(self, der: bytes) -> bool:
         """Whether one of the authorities signed it, directly or through our own intermediates."""
         certificate = x509.load_der_x509_certificate(der)
@@ -138,11 +126,6 @@ def check_identity(pair: TlsPair, cluster: ClusterFile, entry: NodeEntry) -> Non
         raise ConfigError(
             f"tls.cert_file {path} belongs to {named}, but this is node {entry.id}: "
             f"take the files of nodes/{entry.id}"
-        )
-    if entry.public_id != entry.id and pair.alias is None:
-        raise ConfigError(
-            f"tls.cert_file {path} lacks the second certificate, with which clients know this node "
-            f"as node {entry.public_id}: take the whole cert.pem of nodes/{entry.id}"
         )
     mark = restore_mark(der)
     if mark < cluster.epoch:

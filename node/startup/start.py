@@ -157,8 +157,7 @@ def claim_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Cl
             client_tls = server_context(tls, require_client=False)
             admin_tls = server_context(tls, require_client=True)
             pair = running.pair
-            replace_certificate([admin_tls], pair.cert_pem, pair.key_pem)
-            replace_certificate([client_tls], pair.client_cert_pem(entry), pair.key_pem)
+            replace_certificate([admin_tls, client_tls], pair.cert_pem, pair.key_pem)
             public_certificate.serve(client_tls, running.public, running.pair.own)
             settings = hsm_settings(config, owns_data_dir=True)
         except (ConfigError, InputError, cluster_file.ClusterFileError, CertificateError) as error:

@@ -7,7 +7,6 @@ that nothing secret in the operator's files can reach it.
 from __future__ import annotations
 
 import json
-import re
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -99,18 +98,13 @@ def _vault(file: Located) -> dict[str, Any]:
                 "node": each.node,
                 "seat": each.seat,
                 "dc": each.dc,
-                "url": _without_final_dot(each.url),
+                "url": each.url,
             }
             for each in arguments["endpoints"]
         ],
         "ca_pem": authority_of(arguments),
     }
     return dict(msgspec.to_builtins(fields, enc_hook=b64u_encode))
-
-
-def _without_final_dot(url: str) -> str:
-    """An app may use an SDK from before 0.7.0, and those were never given a final dot."""
-    return re.sub(r"^(https://[^/:]+)\.(?=[:/]|$)", r"\1", url)
 
 
 def _with_urls(vault: dict[str, Any], urls: Sequence[str]) -> dict[str, Any]:

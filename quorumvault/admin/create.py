@@ -186,9 +186,10 @@ def issue_for_node(
         restore_epoch=cluster.epoch,
         key=key,
     )
-    if entry.public_id == entry.id:
+    if not entry.known_as:
         return issued
-    alias = certificates.node_uri(cluster.cluster_id, entry.public_id)
+    # The way back needs this second certificate, because 0.9.0 does not start without it.
+    alias = certificates.node_uri(cluster.cluster_id, entry.known_as)
     return certificates.with_alias(authority, issued, alias)
 
 

@@ -94,14 +94,9 @@ def test_a_node_accepts_newer_addresses_but_no_other_change_with_them(created):
 
 
 @pytest.mark.parametrize("option", ["--host b.test.", "--peer b.test.:7443"])
-@pytest.mark.parametrize("dot", ["", "."])
-def test_only_a_cluster_file_with_a_final_dot_gets_another(
-    created, directory, monkeypatch, option, dot
-):
-    save(directory / "cluster.json", moved(created[1].cluster, 1, {"ops": f"a.test{dot}:1"}))
+def test_a_name_keeps_its_final_dot(directory, monkeypatch, option):
     with name_server(monkeypatch):
         arguments = f"member update 3 {option} --force --cluster {directory}".split()
-        said = CliRunner().invoke(app, arguments).stderr
-    assert load(directory / "cluster.json").node(3).peer.startswith(f"b.test{dot}:")
-    assert ("[peers]" in said) == (not dot)
+        CliRunner().invoke(app, arguments)
+    assert load(directory / "cluster.json").node(3).peer.startswith("b.test.:")
     assert "b.test" in tls_files.hosts(read_tls_files(directory, "nodes/3").own)

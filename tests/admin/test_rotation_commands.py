@@ -8,11 +8,12 @@ import shutil
 
 import msgspec
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from cluster.membership import cluster_file
 from cluster.membership.restore_point import Restore
 from cluster.transport import certificates
-from cluster.transport.certificates import authority_number, is_issued_by
+from cluster.transport.certificates import authority_number, is_issued_by, peer_identity
 from hsm.ceremony import join_seat_key
 from hsm.errors import WordsWrong
 from hsm.package import open_package
@@ -20,7 +21,6 @@ from node.config import tls_files
 from node.config.files import ConfigError
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.directory import save_directory
-from quorumvault.admin.errors import ConflictError
 from quorumvault.admin.members import new_node
 from quorumvault.admin.members.plan import change_of
 from quorumvault.cli.vault_access import _default_state
@@ -46,8 +46,8 @@ def check_rotated(directory):
     assert [path.name for path in (directory / "offline").iterdir()] == ["ca.key"]
 
 
-def replace_node(directory, old, **options):
-    change = change_of(cluster_file.load(directory / "cluster.json"), old, None, {}, **options)
+def replace_node(directory, old):
+    change = change_of(cluster_file.load(directory / "cluster.json"), old, None, {})
     new_node.write_folder(directory, change.after, old, key_pair.authority(directory))
     save_directory(directory, change.after, pytest.fail)
     return change.after
@@ -164,23 +164,28 @@ def test_every_certificate_of_a_restored_vault_must_name_the_restore(directory):
         tls_files.check_identity(read_tls_files(directory, "nodes/1"), before, before.node(1))
 
 
-def test_the_client_facing_node_id_is_kept_only_on_request_and_needs_its_certificate(directory):
-    replace_node(directory, 3, keep_client_id=True)
-    cluster = replace_node(directory, 6, keep_client_id=True)
-    assert cluster.node(7).public_id == 3
+def test_a_stored_former_id_keeps_its_certificate_until_the_node_is_replaced(directory):
+    """Release 0.9.0 does not start without that certificate."""
+
+    def uris(node):
+        chain = read_tls_files(directory, f"nodes/{node}").chain
+        ders = (each.public_bytes(Encoding.DER) for each in chain)
+        return [peer_identity(der, before.cluster_id).node_id for der in ders]
+
+    before = cluster_file.load(directory / "cluster.json")
+    entry = msgspec.structs.replace(before.node(3), id=6, known_as=3)
+    after = cluster_file.replaced(before, 3, entry)
+    new_node.write_folder(directory, after, 3, key_pair.authority(directory))
+    save_directory(directory, after, pytest.fail)
     take_rotation_steps(directory, *ROTATION_STEPS)
-    tls_files.check_identity(read_tls_files(directory, "nodes/7"), cluster, cluster.node(7))
-    path = directory / "nodes/7/cert.pem"
-    path.write_text(path.read_text().rpartition("-----BEGIN")[0])
-    with pytest.raises(ConfigError, match="lacks the second certificate"):
-        tls_files.check_identity(read_tls_files(directory, "nodes/7"), cluster, cluster.node(7))
-    assert replace_node(directory, 7).node(8).public_id == 8
+    tls_files.check_identity(read_tls_files(directory, "nodes/6"), after, entry)
+    assert uris(6) == [6, 3]
+    assert not replace_node(directory, 6).node(7).known_as
+    assert uris(7) == [7]
 
 
-def test_the_client_facing_node_id_must_be_of_the_same_seat_and_needs_a_finalized_vault(created):
+def test_a_stored_former_id_must_be_of_the_same_seat(created):
     cluster = created[1].cluster
-    with pytest.raises(ConflictError, match="finalize"):
-        change_of(cluster_file.at_level(cluster, 1), 3, None, {}, keep_client_id=True)
     other_seat = msgspec.structs.replace(cluster.node(3), id=6, known_as=2)
     with pytest.raises(cluster_file.ClusterFileError, match="a retired node of seat 3"):
         cluster_file.replaced(cluster, 3, other_seat)

@@ -1,8 +1,4 @@
-"""The authority, the custodians and a node change while clients run, and no call fails.
-
-QUORUMVAULT_OLD_PYTHON names the interpreter of an installed 0.1.0. Its client then runs too, and a
-second node is replaced, without --keep-client-id.
-"""
+"""The authority, the custodians and a node change while clients run, and no call fails."""
 
 from __future__ import annotations
 
@@ -21,7 +17,7 @@ from quorumvault.admin.doctor import gather_online
 from tests.support.admin.external_ca import ExternalCa, age
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
-from tests.support.system.rotation import OLD_PYTHON, SteadyClients, reload, run
+from tests.support.system.rotation import SteadyClients, reload, run
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
@@ -34,9 +30,6 @@ def rotate_authority(vault, clients):
     assert "trusted by node 5," in run("certs", "authority", directory, "--switch", code=8)
     reload(vault, 5)
     clients.work("both authorities")
-    if OLD_PYTHON:  # it reads ca.pem only when it starts
-        clients.stop("old")
-        clients.start("old", OLD_PYTHON)
     run("certs", "authority", directory, "--switch")
     reload(vault, 1, 2)
     clients.work("two nodes switched", "three")
@@ -73,9 +66,9 @@ def change_custodians(vault, seat, folder):
     vault.cluster.words[seat] = tuple(each.read_text() for each in (folder / "words").iterdir())
 
 
-def replace_node(vault, old, *options):
+def replace_node(vault, old):
     vault.kill(old)
-    new = vault.call(replacement.write_cluster_file(vault.cluster, old, *options))
+    new = vault.call(replacement.write_cluster_file(vault.cluster, old))
     node = replacement.add_member(vault.cluster, old, new)
     vault.call(replacement.provision(vault.cluster, node))
     vault.restart(new)
@@ -87,9 +80,6 @@ def use_external_authority(vault, clients, folder):
     directory, external = vault.root / "cluster", ExternalCa(folder)
     external.trust(directory / "ca.pem")
     reload(vault, *vault.ids)
-    if OLD_PYTHON:
-        clients.stop("old")
-        clients.start("old", OLD_PYTHON)
     sign = "--sign-command", external.command()
     run("certs", "renew", directory, "--all", *sign)
     reload(vault, *vault.ids)
@@ -123,23 +113,16 @@ def test_no_call_fails_while_authority_custodians_and_a_node_change(tmp_path):
         SteadyClients(shutil.copy(vault.connection_file, tmp_path)) as clients,
     ):
         clients.start("new", sys.executable)
-        if OLD_PYTHON:
-            clients.start("old", OLD_PYTHON)
         clients.work("before", "three")
         rotate_authority(vault, clients)
         change_custodians(vault, 3, tmp_path)
-        replace_node(vault, 3, "--keep-client-id")
+        replace_node(vault, 3)
         clients.work("node 3 replaced", "three")
         admin = AdminClient.from_connection(vault.connection_file)
         assert [each.client for each in gather_online.gather(admin)] == [""] * 5
         reload(vault, 6)
-        shown = https.request(admin.context, f"{vault.url(6)}/v1/vault", "GET", None, 10, node=3)
-        assert b'"node":3,' in shown.body
+        shown = https.request(admin.context, f"{vault.url(6)}/v1/vault", "GET", None, 10, node=6)
+        assert b'"node":6,' in shown.body
         move_and_revive(vault, 4, use_external_authority(vault, clients, tmp_path))
         clients.work("node 4 moved", "three")
-        if OLD_PYTHON:
-            replace_node(vault, 2)
-            clients.work("node 2 replaced")
-            clients.stop("old")
-            clients.work("through both new nodes", "three")
         clients.stop("new")

@@ -19,7 +19,7 @@ from tests.support import ROOT
 from tests.support.admin.external_ca import age
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.system.harness import vault5
-from tests.support.system.rotation import OLD_PYTHON, SteadyClients, reload, run
+from tests.support.system.rotation import SteadyClients, reload, run
 from tests.support.waiting import wait_until
 
 PAGE = (ROOT / "docs/operate/external-ca.md").read_text()
@@ -86,8 +86,6 @@ def test_expired_certificates_are_renewed_and_a_node_moves_to_a_new_host(tmp_pat
         said.append(run("cluster", "backup", tmp_path / "backups", "--connection", connection))
         with SteadyClients(shutil.copy(vault.connection_file, tmp_path)) as clients:
             clients.start("new", sys.executable)
-            if OLD_PYTHON:
-                clients.start("old", OLD_PYTHON)
             clients.work("renewed", "three")
             vault.kill(5)
             nodes[5].config.write_text(nodes[5].config.read_text().replace(".0.0.1:", ".0.0.2:"))

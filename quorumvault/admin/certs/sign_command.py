@@ -68,8 +68,7 @@ class SignCommand:
     def issue(self, holder: Holder, days: int) -> Issued:
         """Generate a key, and have the command sign a certificate for it.
 
-        A node that clients know by the id of a former node (`known_as`) needs a second certificate,
-        so the command is run twice for it.
+        A node with `known_as` gets a second certificate, so the command is run twice for it.
         """
         # A throwaway authority issues the certificates that we want. They serve as models: the
         # signing requests are built from them, and the command's certificates are compared with

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from cluster.levels import FIRST_LEVEL
 from cluster.membership.cluster_file import (
     ClusterFile,
     ClusterFileError,
@@ -27,7 +26,7 @@ from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import check_destination
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
+    from collections.abc import Collection, Mapping
 
     from node.monitoring.status_report import GroupLine, StatusReport
 
@@ -238,32 +237,8 @@ def retirement(change: Change, statuses: Mapping[int, StatusReport]) -> Retireme
     )
 
 
-def compatible_addresses(
-    cluster: ClusterFile, addresses: Mapping[str, str], warn: Callable[[str], None]
-) -> Mapping[str, str]:
-    """Remove the final dots of new names, unless the cluster file has such a name already.
-
-    Releases before 0.7.0 refuse a file with a final dot. A site may still run such a release, or
-    roll back to one.
-    """
-    if any(".:" in each for entry in cluster.nodes for each in entry.addresses.values()):
-        return addresses
-    plain = {listener: each.replace(".:", ":") for listener, each in addresses.items()}
-    if plain != addresses:
-        warn(
-            "cluster.json gets the name without its final dot, so that releases before 0.7.0 can "
-            "still read it; if a node needs the dot, set the address under [peers] in its node.toml"
-        )
-    return plain
-
-
 def change_of(
-    cluster: ClusterFile,
-    old: int,
-    new_id: int | None,
-    addresses: Mapping[str, str],
-    *,
-    keep_client_id: bool = False,
+    cluster: ClusterFile, old: int, new_id: int | None, addresses: Mapping[str, str]
 ) -> Change:
     """The change that replaces node `old`, or that did so in an earlier run.
 
@@ -272,7 +247,6 @@ def change_of(
         old: the id of the lost node.
         new_id: the id of the new node, or None for the next free id.
         addresses: "host:port" by listener, where they differ from those of the old node.
-        keep_client_id: whether the new node identifies itself to clients with the old node's id.
     """
     successor = cluster.successor(old)
     if successor is not None:
@@ -286,10 +260,6 @@ def change_of(
                 f"node {successor}, which replaced node {old}, was itself replaced by node "
                 f"{cluster.successor(successor)}"
             )
-        if keep_client_id and cluster.node(successor).public_id == successor:
-            raise ConflictError(
-                f"node {old} was replaced already, without --keep-client-id: leave it out"
-            )
         return Change(cluster, cluster, old, successor)
     with translating({ClusterFileError: NotFoundError}):
         entry = cluster.node(old)
@@ -299,15 +269,11 @@ def change_of(
             f"--id {new}: a new id must be greater than all earlier ones; leave --id out for "
             f"{next_id(cluster)}"
         )
-    if keep_client_id and cluster.level == FIRST_LEVEL:
-        raise ConflictError(
-            "--keep-client-id needs a finalized vault: leave it out, or run 'quorumvault cluster "
-            "finalize' first"
-        )
-    known_as = entry.public_id if keep_client_id else msgspec.UNSET
     with translating({ClusterFileError: InvalidInputError}):
         after = replaced(
-            cluster, old, msgspec.structs.replace(entry, id=new, known_as=known_as, **addresses)
+            cluster,
+            old,
+            msgspec.structs.replace(entry, id=new, known_as=msgspec.UNSET, **addresses),
         )
     check_new_hosts(entry, addresses)
     return Change(cluster, after, old, new)

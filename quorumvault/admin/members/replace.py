@@ -70,7 +70,6 @@ def replace(
     *,
     new_id: int | None,
     addresses: Mapping[str, str],
-    keep_client_id: bool,
     authority_key: Path | None,
     dry_run: bool,
     approve: Callable[[plan.Retirement], None],
@@ -85,8 +84,7 @@ def replace(
     """
     with nullcontext() if dry_run else exclusive(directory):
         cluster = load(directory)
-        addresses = plan.compatible_addresses(cluster, addresses, warn)
-        change = plan.change_of(cluster, old, new_id, addresses, keep_client_id=keep_client_id)
+        change = plan.change_of(cluster, old, new_id, addresses)
         statuses = _checked_statuses(directory, change)
         clock.refusing_only(when=not (dry_run or change.begun)).against_nodes(statuses)
         folder = directory / "nodes" / str(change.new)

@@ -41,7 +41,7 @@ from quorumvault.admin.errors import (
     NotFoundError,
     translating,
 )
-from quorumvault.admin.members.plan import check_new_hosts, compatible_addresses
+from quorumvault.admin.members.plan import check_new_hosts
 from quorumvault_engines.inputs.values import join_address, parse_host
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ def update(
     """
     with exclusive(directory):
         before = load(directory)
-        after = _moved(before, node, host, addresses, warn)
+        after = _moved(before, node, host, addresses)
         old, new = before.node(node), after.node(node)
         _check_hosts(old, new, force=force)
         issue = certificate and not set(hosts_of(new)) <= set(hosts_of(old))
@@ -99,11 +99,7 @@ def update(
 
 
 def _moved(
-    cluster: ClusterFile,
-    node: int,
-    host: str | None,
-    given: Mapping[str, str],
-    warn: Callable[[str], None],
+    cluster: ClusterFile, node: int, host: str | None, given: Mapping[str, str]
 ) -> ClusterFile:
     if host is None and not given:
         raise InvalidInputError("give --host, or one of --peer, --client, --admin and --ops")
@@ -112,8 +108,7 @@ def _moved(
     if cluster.level < ADDRESS_LEVEL:
         raise ConflictError(
             f"the vault is at level {cluster.level}, and 'member update' needs level "
-            f"{ADDRESS_LEVEL}: run 'quorumvault cluster finalize' first, or see 'Before the vault "
-            "is finalized' in docs/reference/older-releases.md"
+            f"{ADDRESS_LEVEL}: run 'quorumvault cluster finalize' first"
         )
     if host is not None:
         host = parse_host(host, f"--host {host!r}", keep_dot=True)
@@ -121,7 +116,7 @@ def _moved(
             name: join_address(host, split_address(each)[1]) for name, each in addresses.items()
         }
     with translating({ClusterFileError: InvalidInputError}):
-        return moved(cluster, node, compatible_addresses(cluster, {**addresses, **given}, warn))
+        return moved(cluster, node, {**addresses, **given})
 
 
 def _check_hosts(old: NodeEntry, new: NodeEntry, *, force: bool) -> None:

@@ -58,13 +58,6 @@ def replace(
     client: Address = None,
     admin: Address = None,
     ops: Address = None,
-    keep_client_id: Annotated[
-        bool,
-        typer.Option(
-            "--keep-client-id",
-            help="Report the old node's id to clients, because SDK 0.1.0 refuses a new id.",
-        ),
-    ] = False,
     authority_key: AuthorityKey = None,
     trust_clock: TrustClock = False,
     dry_run: Annotated[
@@ -104,7 +97,6 @@ def replace(
         old,
         new_id=new_id,
         addresses=_addresses(peer=peer, client=client, admin=admin, ops=ops),
-        keep_client_id=keep_client_id,
         authority_key=authority_key,
         clock=ClockCheck(print_warning, trust_clock),
         dry_run=dry_run,

@@ -91,12 +91,6 @@ def show_plan(change: Change, statuses: Mapping[int, StatusReport], output: Form
         for step in steps
     ]
     typer.echo("\n".join(table(("step", "voters", "quorum", "up", "more may fail"), rows)))
-    entry, old = change.after.node(change.new), change.old_entry
-    if old is not None and old.client == entry.client and entry.public_id == entry.id:
-        print_message(
-            f"Clients that pin node ids (SDK 0.1.0) will refuse node {entry.id}, unless you add "
-            "--keep-client-id (docs/reference/older-releases.md)."
-        )
     begun = f"Node {change.old} is already being replaced by node {change.new}. "
     print_message(f"{begun if change.begun else ''}Nothing was changed.")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -12,8 +11,6 @@ from typer.testing import CliRunner
 
 from quorumvault.cli import app
 from tests.support import ROOT
-
-OLD_PYTHON = os.environ.get("QUORUMVAULT_OLD_PYTHON")
 
 
 class SteadyClients(ExitStack):
@@ -26,8 +23,7 @@ class SteadyClients(ExitStack):
 
     def start(self, name, python):
         script = ROOT / "tests/support/system/steady_client.py"
-        isolated = ["-I"] if python == OLD_PYTHON else []
-        argv = [python, *isolated, script, self.connection, name]
+        argv = [python, script, self.connection, name]
         process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         self.running[name] = self.enter_context(process)
 
