@@ -35,8 +35,6 @@ def judge(
     final: FinalState,
     limit: int,
     restored: Mapping[str, ModelState] | None = None,
-    *,
-    may_have_older_nodes: bool = False,
 ) -> list[Violation]:
     """Check a whole run against I1 to I8 and I12; returns the violations.
 
@@ -46,7 +44,6 @@ def judge(
         final: the reads after healing, which may also be in the history, and state hashes.
         limit: the cluster's limit of guesses.
         restored: the first state of each account, if the history begins with a restore.
-        may_have_older_nodes: allow `superseded` for a late proof, which nodes before 0.7.0 can say.
     """
     operations, found = pair(history)
     known = set(map(id, history))
@@ -66,8 +63,6 @@ def judge(
         *one_charge.check(listed + operations, testimony, limit),
         *sticky_lock.check(listed + operations, testimony),
         *durable.check(operations, final, limit),
-        *linearizable.check(
-            operations, limit, restored or {}, may_have_older_nodes=may_have_older_nodes
-        ),
+        *linearizable.check(operations, limit, restored or {}),
         *equal_state.check(final.states),
     ]

@@ -111,13 +111,11 @@ def check(
     operations: Sequence[Operation],
     limit: int,
     restored: Mapping[str, ModelState],
-    *,
-    may_have_older_nodes: bool,
 ) -> list[Violation]:
     """Find records whose answers cannot be explained by any order of the operations."""
     found: list[Violation] = []
     for account, made in by_account(operations).items():
-        model = Model(limit, restored.get(account), may_have_older_nodes=may_have_older_nodes)
+        model = Model(limit, restored.get(account))
         for rare in RARE:
             search = Search(model, made, rare)
             if search.explain():

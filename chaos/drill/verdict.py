@@ -65,7 +65,7 @@ def report_of(
     first = {each.account: each.first for each in own}
     events = [each for each in history if each.account in first]
     no_shares = Testimony({}, (), {})
-    found = judge(events, no_shares, FinalState(), vault.limit, first, may_have_older_nodes=True)
+    found = judge(events, no_shares, FinalState(), vault.limit, first)
     judged = [str(each) for each in found]
     violations = [text for each in own for text in each.expect.broken]
     violations += [text for text in judged if UNDECIDED not in text]

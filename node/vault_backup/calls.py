@@ -97,7 +97,7 @@ class Stored(Struct, frozen=True, forbid_unknown_fields=True):
 
     PATH: ClassVar[str] = "/v1/backup/stored"
     CLOCK_OFFSET: ClassVar[str] = "clock_offset_s"
-    """A parameter of the query, because releases before 0.7.0 refuse an unknown field."""
+    """A parameter of the query, where nodes expect it. They refuse an unknown field in the body."""
     backup_age_s: UnixTime | None
     """None if the storage has no backup."""
     ended: bool
@@ -126,7 +126,7 @@ class Newest(Struct, frozen=True):
     newest: DocumentId | None = None
     previous: DocumentId | None = None
     by_name: bool = False
-    """The command answers `Wanted` with a second report. Commands before 0.9.0 do not."""
+    """Nodes of 0.9.0 trust a listing alone unless this is set. Later nodes never do."""
     whole: _Ids = ""
     """The backups that it has asked the storage for by name, and found whole."""
     gone: _Ids = ""

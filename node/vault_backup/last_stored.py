@@ -67,7 +67,7 @@ def _compared(times: _Times, found: Newest, now: int) -> tuple[_Times, list[str]
     if found.lacks(known):
         if known in whole:
             newest[found.storage] = max(known, found.newest or "")
-        elif known in gone or not found.by_name:
+        elif known in gone:
             lost, losses = now, [*losses, _Loss(found.storage, known, now)]
         else:
             newest[found.storage] = known
@@ -119,7 +119,7 @@ class LastStored:
         return self._times.lost
 
     async def update(
-        self, stored: Stored, certificate: bytes, clock_offset_s: int, found: Newest | None
+        self, stored: Stored, certificate: bytes, clock_offset_s: int, found: Newest
     ) -> list[str]:
         """Update and save the times from the backup command's report and certificate (DER).
 
@@ -128,7 +128,7 @@ class LastStored:
         self.certificate_end = x509.load_der_x509_certificate(certificate).not_valid_after_utc
         self._clock_offset.set(clock_offset_s)
         now, self._is_expected = int(time.time()), True
-        times, wanted = (self._times, []) if found is None else _compared(self._times, found, now)
+        times, wanted = _compared(self._times, found, now)
         self._times = replace(
             times,
             backup=0 if stored.backup_age_s is None else max(0, now - stored.backup_age_s),

@@ -87,10 +87,7 @@ def _decode(path: str, body: bytes) -> calls.Call:
     return call
 
 
-def _newest(request: web.BaseRequest) -> calls.Newest | None:
-    """Commands before 0.8.0 name no storage."""
-    if "storage" not in request.query:
-        return None
+def _newest(request: web.BaseRequest) -> calls.Newest:
     try:
         return msgspec.convert(dict(request.query), calls.Newest, strict=False)
     except msgspec.ValidationError as error:

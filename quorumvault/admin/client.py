@@ -67,10 +67,6 @@ class CertificateExpiredError(UnreachableError):
     """The node's certificate has expired, so nothing was sent to it."""
 
 
-class UnknownCallError(NotFoundError):
-    """The node runs a release that does not have the call."""
-
-
 class NodeDiskError(DegradedError):
     """The node refused the call because its disk is full, slow or failing."""
 
@@ -351,7 +347,7 @@ class AdminClient:
         elif refused.code == "not-found":
             status = self.statuses()[node]
             version = "unknown" if isinstance(status, Silent) else status.version
-            return UnknownCallError(
+            return NotFoundError(
                 f"{name} runs version {version}, which does not know {call}: upgrade the node first"
             )
         else:

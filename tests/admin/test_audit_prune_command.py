@@ -30,18 +30,10 @@ def trail(tmp_path):
 
 
 @pytest.fixture
-def node_searches():
-    """A node of release 0.6.0 does not search its trail for the earliest date."""
-    return True
-
-
-@pytest.fixture
-def servers(tmp_path, trail, node_searches):
+def servers(tmp_path, trail):
     def prune_before(_, body):
         before = datetime.fromisoformat(json.loads(body)["before"]).timestamp()
-        answer = msgspec.to_builtins(trail.prune_before(timestamp(before)))
-        names = answer if node_searches else ("removed", "oldest", "more")
-        return 200, {name: answer[name] for name in names}
+        return 200, msgspec.to_builtins(trail.prune_before(timestamp(before)))
 
     def read(*_):
         return 200, b"\n".join(data for _, data in trail.read(0, PAGE_LINES))
@@ -80,7 +72,6 @@ def _long_trail(monkeypatch):
 
 
 @pytest.mark.usefixtures("_long_trail")
-@pytest.mark.parametrize("node_searches", [True, False])
 @pytest.mark.parametrize(
     ("ages_d", "code", "kept"),
     [
@@ -94,13 +85,13 @@ def _long_trail(monkeypatch):
     ],
 )
 def test_lines_that_are_left_are_reported_and_the_advice_removes_them(
-    servers, trail, node_searches, ages_d, code, kept
+    servers, trail, ages_d, code, kept
 ):
     write(trail, *ages_d)
     found, said = prune(servers)
     assert found == code, said
     was_read = any(call.startswith("GET /v1/audit") for _, call, _ in servers.calls)
-    assert was_read == bool(code or not node_searches)
+    assert was_read == bool(code)
     if code:
         assert prune(servers, *said.rpartition(" with ")[2].split())[0] == 0
     assert ages(trail) == kept

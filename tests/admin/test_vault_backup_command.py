@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import json
 import os
 import shutil
 import threading
@@ -116,10 +115,6 @@ class Vault:
             Account(name).enrol(self.world, 2)
         for shard in (0, 1) * barriers:
             self.world.outcome(2, Barrier(), shard=shard)
-
-    def downgrade(self):
-        """The nodes lose the call that release 0.4.0 does not have."""
-        self.servers.set(COMPARE, problem(404, "not-found", "no such call"))
 
     def restart(self, node):
         self.world.run(1)
@@ -290,14 +285,6 @@ def test_all_shards_share_one_budget_for_pauses(vault, monkeypatch, options, sha
     asked = slow_shards(vault, monkeypatch, shard_s)
     vault.run(result_of, "--node", 1, *options)
     assert [call.pause_s for call in asked] == pauses
-
-
-def test_a_node_of_the_former_release_gets_only_the_fields_that_it_knows(vault):
-    bodies = []
-    vault.servers.set(f"POST {calls.Begin.PATH}", (200, {"shards": 2}), 1)
-    vault.servers.set(SHARD, lambda _, body: bodies.append(json.loads(body)) or (200, b"x"), 1)
-    vault.run(refusal_of, "--node", 1)
-    assert [set(body) for body in bodies] == [{"id", "shard"}] * 2
 
 
 def test_a_backup_may_take_many_hours_while_it_moves(vault, monkeypatch):
@@ -478,25 +465,19 @@ def test_a_storage_that_refuses_deletes_gets_everything_and_is_cleaned_later(vau
 
 @pytest.mark.sample(1)
 @pytest.mark.parametrize(
-    ("accounts", "barriers", "compares"),
+    ("accounts", "barriers"),
     [
-        pytest.param(["bob"], 20, True, id="ahead with as many records"),
-        pytest.param([], 0, True, id="behind"),
-        pytest.param([], 20, True, id="ahead with fewer records"),
-        pytest.param(["bob", "eve"], 20, True, id="ahead with more records"),
-        pytest.param([], 0, False, id="behind, with older nodes"),
-        pytest.param([], 20, False, id="ahead with fewer records, with older nodes"),
+        pytest.param(["bob"], 20, id="ahead with as many records"),
+        pytest.param([], 0, id="behind"),
+        pytest.param([], 20, id="ahead with fewer records"),
+        pytest.param(["bob", "eve"], 20, id="ahead with more records"),
     ],
 )
-def test_a_reinstalled_vault_changes_nothing_in_the_storage(vault, accounts, barriers, compares):
+def test_a_reinstalled_vault_changes_nothing_in_the_storage(vault, accounts, barriers):
     vault.reinstall("alice", barriers=8)
-    if not compares:
-        vault.downgrade()
     real, before = vault.run(result_of)["id"], files(vault)
     vault.reinstall(*accounts, barriers=barriers)
-    # A list has no count of records, so only a node can tell one that is ahead.
-    lists = [["--ended-only"]] if compares or not barriers else []
-    for options in (*lists, ["--keep", 1]):
+    for options in (["--ended-only"], ["--keep", 1]):
         code, line = vault.run(refusal_of, *options)
         assert (code, f"does not continue backup {real}" in line) == (Exit.CONFLICT, True), line
     assert files(vault) == before

@@ -205,13 +205,6 @@ def test_each_proof_has_only_the_answers_of_its_row(attempt, era, forged, answer
     assert found == answers
 
 
-def test_an_older_node_may_refuse_a_late_proof_but_not_the_last_one():
-    def history(era):
-        return proof(second_key(), "superseded", f"login {era}", era)
-
-    assert accepted((3, 4), history, may_have_older_nodes=True) == [3]
-
-
 def test_a_late_proof_resets_nothing():
     def history(read):
         return proof(second_key(), "key", "open", 4).looked("active", *read, "new")

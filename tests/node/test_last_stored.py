@@ -55,9 +55,9 @@ CERTIFICATE = ssl.PEM_cert_to_DER_cert(trustme.CA().cert_pem.bytes().decode())
 async def report(tmp_path):
     """Reports to a node that knows NEW and restarts each time. Returns its questions and alarm."""
 
-    async def send(*listed, storage="0" * 16, by_name=True, **asked):
+    async def send(*listed, storage="0" * 16, **asked):
         node = LastStored(tmp_path, Metrics(version="1", seats=[1]), SimpleNamespace(nodes=[]))
-        found = Newest(storage, *listed, by_name=by_name, **asked)
+        found = Newest(storage, *listed, **asked)
         return await node.update(Stored(0, ended=True), CERTIFICATE, 0, found), node.lost_at_s > 0
 
     assert await send(NEW, OLD) == ([], False)
@@ -82,8 +82,3 @@ async def test_the_alarm_stays_until_both_of_two_lost_backups_have_returned(repo
     await report(gone=OLD)
     assert await report(NEW) == ([OLD], True)
     assert await report(NEW, OLD) == ([], False)
-
-
-async def test_the_listing_of_an_older_command_still_shows_a_loss_and_its_end(report):
-    assert await report(OLD, by_name=False) == ([], True)
-    assert await report(NEW, OLD, by_name=False) == ([], False)

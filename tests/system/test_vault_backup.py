@@ -93,7 +93,7 @@ def test_a_node_refuses_malformed_calls_and_calls_out_of_order(shared_vault):
     client = AdminClient.from_connection(shared_vault.connection_file)
     for path in BY_PATH:
         assert client.call(1, "POST", path, b'{"id": "../x"}').code == "malformed"
-    for query in ("storage=x", f"storage={'0' * 16}&newest=x"):
+    for query in ("", "storage=x", f"storage={'0' * 16}&newest=x"):
         report = b'{"backup_age_s": 0, "ended": false}'
         assert client.call(1, "POST", f"/v1/backup/stored?{query}", report).code == "malformed"
     body = b'{"id": "%s", "shard": 0}' % new_id(0, 1).encode()

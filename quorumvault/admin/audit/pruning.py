@@ -53,12 +53,8 @@ class Pruning:
         """Fail if old lines are left. The trail is read unless the node's answer rules that out."""
         before, now = self._before, dt.datetime.fromtimestamp(self._now(), dt.UTC)
         self._confirm_fast_node(node, done)
-        if not done.earliest:
-            self._clock.warn(
-                f"{self._client.label(node)} runs a release before 0.7.0, so its whole trail is"
-                " read to look for older lines; that can take many minutes"
-            )
-        elif not left_over(self._dates(node, (done.oldest, done.earliest)), before, now)[0]:
+        ends = self._dates(node, (done.oldest, done.earliest))
+        if done.earliest and not left_over(ends, before, now)[0]:
             return
         lines = map(parse_line, sources.read_node(self._client, node))
         dates = self._dates(node, (line.time if line else "" for line in lines))

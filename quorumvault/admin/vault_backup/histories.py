@@ -15,7 +15,7 @@ from cluster.vault_backup.ended_list import AGREEING_SEATS
 from cluster.vault_backup.manifest import reaches
 from node.monitoring.untrusted import Unintelligible, decode
 from node.vault_backup import calls
-from quorumvault.admin.client import CALL_TIMEOUT_S, UnknownCallError
+from quorumvault.admin.client import CALL_TIMEOUT_S
 from quorumvault.admin.errors import AdminError, ConflictError, DegradedError
 from quorumvault.admin.https import StreamLimits
 
@@ -100,10 +100,7 @@ class HistoryCheck:
             except Unintelligible as error:
                 raise DegradedError(f"{self._client.label(node)}: {error}; check it") from error
 
-        try:
-            relation = ask(b"", CALL_TIMEOUT_S)
-        except UnknownCallError:  # The node runs a release before 0.5.0.
-            return Relation.UNKNOWN
+        relation = ask(b"", CALL_TIMEOUT_S)
         if relation is Relation.UNKNOWN:
             return ask(self._repository.shard_head(backup.id, file.shard), limit_s)
         return relation

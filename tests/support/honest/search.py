@@ -61,11 +61,11 @@ class Run(App):
         self._backed_up = {each.cluster_id: each.record for each in self.vaults}
         self._has_old_sign_in = False
         self._mishap: Mishap | Fault | None = None
-        down, hides_the_cause = draw.choice([(), (), (), (1, 4)]), draw.random() < 0.15
+        down = draw.choice([(), (), (), (1, 4)])
         for vault in self.vaults:
             vault.interfere = partial(self._serve, vault)
-            vault.down, vault.hides_the_cause = set(down), hides_the_cause
-        self.trace.append(f"{is_moving=}, {self.has_state=}, {down=}, {hides_the_cause=}")
+            vault.down = set(down)
+        self.trace.append(f"{is_moving=}, {self.has_state=}, {down=}")
         self._reached: dict[str, set[int]] = {}
         self.phones = [self._new_phone(), self._new_phone()]
 

@@ -9,14 +9,7 @@ from tests.support.seeded_runs.accounts import CopiedVault
 
 
 class SignInVault(CopiedVault):
-    """A vault that can refuse an old sign-in.
-
-    Attributes:
-        hides_the_cause: its nodes refuse a late proof as `superseded` instead, as 0.6.0 does.
-
-    """
-
-    hides_the_cause = False
+    """A vault that can refuse an old sign-in."""
 
     @property
     def has_a_guess(self) -> bool:
@@ -29,8 +22,6 @@ class SignInVault(CopiedVault):
                 is_refused = self.has_a_guess and self._attempt_id(call) not in self.listed
             case "proof":
                 is_refused = self.standing_of(call) == "late"
-                if is_refused and self.hides_the_cause:
-                    return problem(409, "superseded")
             case step:
                 is_refused = step in {"start", "put", "delete"}
         return problem(401, "sign-in-required") if is_refused else None
