@@ -35,7 +35,7 @@ x-service: &service
 x-node: &node
   <<: *service
   # `create` leaves the file `refused` for a node that must not start. The check is not a script of
-  # the image, because nodes also run the images of earlier releases.
+  # the image, because nodes also run the image of the previous release.
   entrypoint: [tini, --, sh, -c, '! cat /etc/quorumvault/refused >&2 2>/dev/null || exit 8; exec quorumvault "$$@"', node]
   command: [node, run, --config, /etc/quorumvault/node.toml]
   # Longer than drain_s of config/node.toml plus the handover of leadership.
@@ -64,15 +64,7 @@ services:
       context: ..
       dockerfile: deploy/image/Dockerfile
       args: [EXTRA_CA, DEBIAN_MIRROR, PIP_INDEX_URL, CARGO_MIRROR]
-    entrypoint:
-      - tini
-      - --
-      - sh
-      - -c
-      - >-
-        [ ! -e /usr/local/lib/quorumvault/prepare.sh ] || exec /usr/local/lib/quorumvault/prepare.sh;
-        echo "the image is from an earlier release: 'make up' upgrades its vault; without a vault, use 'docker compose up -d --build'" >&2;
-        exit 8
+    entrypoint: [tini, --, /usr/local/lib/quorumvault/prepare.sh]
     network_mode: none
     healthcheck: {disable: true}
     environment: &cluster
@@ -216,23 +208,15 @@ services:
       - node-5:/seats/node-5
 
   # A client of every node, as metrics. It has the key of the tenant `demo`, and no other. It comes
-  # through the data centers' networks, as clients do. Only the image of an earlier release uses the mesh.
+  # through the data centers' networks, as clients do.
   probe:
     <<: *service
     container_name: ${COMPOSE_PROJECT_NAME}-probe
-    entrypoint:
-      - tini
-      - --
-      - sh
-      - -c
-      - >-
-        [ -e /usr/local/lib/quorumvault/clients_path.py ] || exec quorumvault "$$@";
-        exec python3 -SP /usr/local/lib/quorumvault/clients_path.py ${COMPOSE_PROJECT_NAME} quorumvault "$$@"
-      - probe
+    entrypoint: [tini, --, python3, -SP, /usr/local/lib/quorumvault/clients_path.py, "${COMPOSE_PROJECT_NAME}", quorumvault]
     command: [probe, --connection, /var/lib/quorumvault-probe/connection.json, --listen, "0.0.0.0:9091"]
     healthcheck: {disable: true}
     volumes: ["probe:/var/lib/quorumvault-probe:ro"]
-    networks: [frankfurt, amsterdam, paris, dublin, stockholm, mesh, monitoring]
+    networks: [frankfurt, amsterdam, paris, dublin, stockholm, monitoring]
 
   # `docker compose run --rm cli COMMAND…` runs `quorumvault COMMAND…` against the vault.
   cli:

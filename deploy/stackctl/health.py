@@ -156,8 +156,8 @@ def memory_kills(stack: Stack) -> dict[int, str]:
 def has_lost_files(port: int) -> bool:
     """Whether the node at this ops port reports that its check `files` fails.
 
-    Nodes before 0.3.0 do not have the check. A node that gives no report counts as having its
-    files, because otherwise a node that hangs could never be restarted.
+    A node that gives no report counts as having its files, because otherwise a node that hangs
+    could never be restarted.
     """
     files = _status(port).get("checks", {}).get("files")
     return files is not None and not files["ok"]

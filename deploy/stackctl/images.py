@@ -15,14 +15,7 @@ if TYPE_CHECKING:
     from stackctl.settings import Settings
 
 MIRRORS: Final = frozenset({"DEBIAN_MIRROR", "PIP_INDEX_URL", "CARGO_MIRROR"})
-HIGHEST_LEVEL: Final = """
-import cluster
-try:
-    from cluster.levels import HIGHEST_LEVEL
-except ModuleNotFoundError:  # the first release
-    HIGHEST_LEVEL = 1
-print(HIGHEST_LEVEL)
-"""
+HIGHEST_LEVEL: Final = "from cluster.levels import HIGHEST_LEVEL; print(HIGHEST_LEVEL)"
 
 
 def provide(wanted: Settings) -> None:

@@ -57,7 +57,7 @@ def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None
         if not stack.content.has_signing_keys:
             say(
                 "The connection file has no signing keys, so its clients rely on TLS alone when "
-                "they register: run 'make signing-keys' once the nodes stay on 0.4.0 or later."
+                "they register: run 'make signing-keys'."
             )
 
 
@@ -136,8 +136,6 @@ def roll(stack: Stack, _options: Sequence[str]) -> None:
 def reload(stack: Stack, _options: Sequence[str]) -> None:
     """Validate deploy/config, and load it into one node after the other."""
     begin(stack)
-    if any("QUORUMVAULT_NODE_ID" in each.environment for each in stack.containers.values()):
-        raise StackError("an earlier release started these nodes: use 'make roll' this time")
     preflight.prepare(stack, build=False)
     rollout = Rollout(stack)
     rollout.validate(SEATS)

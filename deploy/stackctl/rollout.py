@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 
     from stackctl.stack import Stack
 
-STRICT_LEVEL: Final = 3
-"""Images that know this level have `config validate --strict` and `--offline`."""
 EXIT_SEATS_REFUSED: Final = 9
 """Of prepare.sh. The other seats may start."""
 REPAIR: Final = (
@@ -100,10 +98,10 @@ class Rollout:
                 list(pool.map(self._validate, seats[1:]))
 
     def _validate(self, seat: int) -> None:
-        command = ["config", "validate", "--config=/etc/quorumvault/node.toml"]
-        if images.highest_level(self._stack.image(seat)) >= STRICT_LEVEL:
-            # An audit sink that is away must not block a restart with the same configuration.
-            command += ["--strict"] if self.config_changed(seat) else ["--strict", "--offline"]
+        command = ["config", "validate", "--config=/etc/quorumvault/node.toml", "--strict"]
+        # An audit sink that is away must not block a restart with the same configuration.
+        if not self.config_changed(seat):
+            command.append("--offline")
         done = self._stack.compose(
             "run", "--rm", "--no-deps", "-T", "--entrypoint=quorumvault",
             "-e", f"QUORUMVAULT_NODE_ID={self._stack.node_id(seat)}", f"node-{seat}", *command,

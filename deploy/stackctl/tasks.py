@@ -63,11 +63,6 @@ def signing_key_in(doctor: CompletedProcess[str], container: str) -> str:
         ) from None
     if "signing key" in findings:
         return str(findings["signing key"]["found"]).split()[-1]
-    if "HSM stamp" in findings:  # so the HSM works
-        raise StackError(
-            f"{container} runs a release that cannot sign, so nothing was changed: upgrade all "
-            "five nodes with 'make roll'"
-        )
     failures = "; ".join(each["found"] for each in findings.values() if each["level"] == "fail")
     raise StackError(f"{container} cannot read its HSM, so nothing was changed: {failures}")
 

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import re
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import yaml
 
 from quorumvault._constants import VERSION
 from quorumvault.admin.certs import key_pair
-from tests.support import ROOT
 from tests.support.backup.real_servers import INSTALLED
 from tests.support.deploy.compose_stack import SEATS
 from tests.support.deploy.kubernetes import ADDRESS, IMAGE, eventually, own_cluster
 from tests.support.deploy.kubernetes_sites import HOSTS, PAGE, SERVICES, Sites, at_once
 from tests.support.docs.pages import blocks
-from tests.support.releases import COMMITS, LATEST
+from tests.support.releases import LATEST
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(5400)]
 
@@ -25,8 +23,8 @@ SERVICES_VALUES, START_SERVICES = PAGE["Backup service and probe"]
 STOP = "deploy --set maintenance=true"
 STORAGE = f"webdav://{ADDRESS}:8080/vault"
 
-MANAGED, FROM_0_3 = 2, 5
-"""One site has the values of a managed cluster, and another begins with the chart of 0.3.0."""
+MANAGED = 2
+"""This site has the values of a managed cluster."""
 MANAGED_VALUES = {
     "podAnnotations": {"example.com/owner": "vault"},
     "podLabels": {"team": "vault"},
@@ -114,28 +112,11 @@ def install(sites: Sites, seat: int) -> None:
     sites.at(seat, START)
 
 
-def install_0_3(sites: Sites, seat: int) -> None:
-    """Install by the manual of that release, and then take the present chart."""
-    commit = COMMITS["0.3.0"]
-    sites.at(seat, f"mkdir old && git -C {ROOT} archive {commit} deploy/helm | tar -xC old")
-    sites.at(seat, "sed -i -e /^probeInMaintenance:/d -e /^ipv6:/d site.yaml")
-    with ThreadPoolExecutor() as cloud:
-        served = cloud.submit(sites.serve_requests, seat)
-        sites.at(seat, f"CLONE=old\n{PREPARE.strip()} --wait")
-        served.result()
-    script = "kubectl exec -it $POD -- sh /etc/quorumvault/config/provision.sh"
-    sites.at(seat, script, sites.words(seat))
-    upgrade = "helm upgrade vault {}/deploy/helm/quorumvault --reuse-values --set maintenance=false"
-    sites.at(seat, upgrade.format("old"))
-    sites.wait_for_pod(seat)
-    sites.at(seat, upgrade.format(ROOT))
-
-
 def install_all(sites: Sites) -> None:
     sites.create()
     sites.coordinator("kubectl create priorityclass vault --value 1000")
     sites.set_values(MANAGED, **MANAGED_VALUES)
-    at_once(lambda seat: (install_0_3 if seat == FROM_0_3 else install)(sites, seat))
+    at_once(lambda seat: install(sites, seat))
     sites.wait_until_healthy()
     assert sites.at(MANAGED, "kubectl exec $POD -- id -u") == "1000680000\n"
     sites.at(MANAGED, "kubectl exec $POD -- /usr/local/lib/quorumvault/healthy.sh ::1")
@@ -143,7 +124,7 @@ def install_all(sites: Sites) -> None:
 
 def pass_doctor(sites: Sites) -> None:
     """The machine's clock and the speed of its disk are not the chart's concern."""
-    for seat in (1, MANAGED, FROM_0_3):
+    for seat in (1, MANAGED):
         assert sites.local(seat, "ready") == "ready\n"
         said = sites.local(seat, "doctor", succeeds=None)
         assert "[ok]   HSM stamp" in said, said

@@ -46,7 +46,7 @@ async def main(endpoints: list[dict[str, str]], project: str, *command: str) -> 
     for each in endpoints:
         host = f"{project}-node-{each['seat']}.{project}_{each['dc']}"
         await asyncio.start_server(partial(forward, host), "127.0.0.1", urlsplit(each["url"]).port)
-    # The Compose file cannot have this option, because it also runs the images of earlier releases.
+    # The Compose file cannot have this option, because 0.9.0's image would add it a second time.
     if any(each.startswith("--listen") for each in command):
         command += (f"--token-command={DEMO_SIGN_IN}",)
     process = await asyncio.create_subprocess_exec(*command, f"--connection={CONNECTION}")

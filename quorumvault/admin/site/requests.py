@@ -25,7 +25,7 @@ from quorumvault.admin.clock import STRICT, ClockCheck
 from quorumvault.admin.create import issue_for_node, issue_for_operator
 from quorumvault.admin.directory import FILE_ERRORS, exclusive, load
 from quorumvault.admin.errors import ConflictError, InvalidInputError, translating
-from quorumvault.admin.site import hand_out, site_file, tenant_tables
+from quorumvault.admin.site import hand_out, site_file
 from quorumvault.admin.site.installed import Identity
 from quorumvault.admin.site.site_file import SERVICES
 from quorumvault_engines.inputs import InputError
@@ -63,7 +63,7 @@ class Received(NamedTuple):
     is_vouched_for: bool
     """By the key of the last certificate that was sent to the machine which it names."""
     needs_voucher: bool
-    """False if that key is unknown, or the machine may have release 0.5.0, which cannot vouch."""
+    """False if that key is unknown."""
 
 
 def _voucher_subject(request: Request) -> x509.Name:
@@ -152,13 +152,12 @@ def sign(
         cluster = load(directory)
         requests: dict[int, Request] = {}
         received = []
-        has_tables = (directory / tenant_tables.SOURCE).exists()  # Release 0.5.0 cannot read them.
         for path in paths:
             text = read_text(path, "request")
             request = _parse(text, path, cluster)
             last = hand_out.last_certificate(directory, request.identity.seat)
             is_vouched_for = _is_vouched_for(text, request, last)
-            received.append(Received(path, request, is_vouched_for, has_tables and bool(last)))
+            received.append(Received(path, request, is_vouched_for, bool(last)))
             if requests.setdefault(request.identity.seat, request) != request:
                 raise ConflictError(
                     f"{path} is a second request of {request.identity}, so nothing was signed: "

@@ -38,7 +38,6 @@ if TYPE_CHECKING:
 
 MAGIC: Final = "quorumvault-site-file"
 FORMATS: Final = ("1", "2")
-_SINCE_FORMAT_2: Final = ("tables", "signer", "signature")
 MAX_BYTES: Final = 2 * cluster_file.MAX_FILE_BYTES
 MAX_TENANTS: Final = 100
 SERVICES: Final = 0
@@ -159,16 +158,9 @@ def same_fingerprint(typed: str, actual: str) -> bool:
 
 
 def encode(file: SiteFile) -> bytes:
-    """The bytes of the file: a line with the format and the checksum, and then JSON.
-
-    A file that needs no more has format 1, which release 0.5.0 can read.
-    """
-    fields, version = msgspec.structs.asdict(file), FORMATS[-1]
-    if not any(fields[name] for name in _SINCE_FORMAT_2):
-        fields = {name: each for name, each in fields.items() if name not in _SINCE_FORMAT_2}
-        version = FORMATS[0]
-    body = msgspec.json.format(msgspec.json.encode(fields))
-    return f"{MAGIC} {version} {hashlib.sha256(body).hexdigest()}\n".encode() + body + b"\n"
+    """The bytes of the file: a line with the format and the checksum, and then JSON."""
+    body = msgspec.json.format(msgspec.json.encode(file))
+    return f"{MAGIC} {FORMATS[-1]} {hashlib.sha256(body).hexdigest()}\n".encode() + body + b"\n"
 
 
 def read(path: Path) -> SiteFile:

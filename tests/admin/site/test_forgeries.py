@@ -193,14 +193,6 @@ def test_an_honest_request_is_signed_once_its_sender_is_known(name, label, with_
     assert file_of(1, 2).exists() == (code == 0)
 
 
-def test_the_files_name_is_enough_while_the_machines_may_have_release_0_5():
-    install(1)
-    (VAULT / "tenants/tenants.toml").unlink()
-    own = Identity.of(load(VAULT), 1)
-    path, told = request_of_seat_1(own, "prod-seat1.request", with_voucher=False)
-    assert command(*SIGN, path, f"--fingerprint={told}")[0] == 0
-
-
 def test_a_request_is_signed_again_if_its_answer_was_lost():
     install(1)
     path, told = request_of_seat_1(Identity.of(load(VAULT), 1), "renamed")

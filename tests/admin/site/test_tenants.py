@@ -178,8 +178,6 @@ def test_a_site_keeps_its_own_tenants_until_the_coordinator_has_the_same(machine
     limit(settings(machine))
     own = tenants(settings(machine))
     replace_node(1)
-    assert newest().read_text().startswith("quorumvault-site-file 1 ")
-    assert "tables" not in newest().read_text()
     machine.apply(newest(), force=True)
     SOURCE.write_text(without_tables)
     hand_out.write(VAULT)
