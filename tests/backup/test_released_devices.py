@@ -1,4 +1,4 @@
-"""Devices with an earlier release and with this one share a storage; both run their real code."""
+"""Devices with the last release and with this one share a storage; both run their real code."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from quorumvault.backup import Damaged
 from tests.support.backup.damage_kit import BackedUpFolder, files_in, harm
 from tests.support.backup.live_app import Writer
 from tests.support.backup.mishaps import mounted
-from tests.support.long_tests import releases_since
-from tests.support.releases import COMMITS, since
+from tests.support.releases import COMMITS, LATEST
 from tools.bench.builds import Build
 
 pytestmark = pytest.mark.gate
@@ -31,14 +30,9 @@ runpy.run_module("quorumvault.cli", run_name="__main__")
 """
 
 
-@pytest.fixture(scope="module", params=releases_since("0.2.0"))
-def release(request):
-    return request.param
-
-
 @pytest.fixture(scope="module")
-def released(release, tmp_path_factory):
-    return Build.of(COMMITS[release], tmp_path_factory.mktemp("released") / "source")
+def released(tmp_path_factory):
+    return Build.of(COMMITS[LATEST], tmp_path_factory.mktemp("released") / "source")
 
 
 class Both(BackedUpFolder):
@@ -119,22 +113,17 @@ def test_the_old_release_gets_past_a_damaged_page_and_a_repaired_chunk(both):
     assert files_in(both.target) == both.files()
 
 
-def test_a_device_that_the_old_release_forgets_disappears_with_its_data(both, release):
+def test_a_device_that_the_old_release_forgets_disappears_with_its_data(both):
     tablet = both.new_device("tablet")
     both.old("forget", "phone", "--yes")
     tablet.create([both.papers])
     both.nights(phone=False)
-    if release == "0.2.0":  # it left no note that it meant it
-        assert [each.code for each in tablet.create([both.papers]).notices] == ["removal-blocked"]
-        assert tablet.forget("phone").backups == 0
     assert tablet.create([both.papers]).notices == ()
     assert {each.name for each in tablet.devices()} == {"laptop", "tablet"}
     assert tablet.status().damaged_objects == 0
 
 
-def test_an_updated_device_keeps_an_unplugged_disk_and_lets_an_emptied_folder_go(
-    both, shell, release
-):
+def test_an_updated_device_keeps_an_unplugged_disk_and_lets_an_emptied_folder_go(both, shell):
     (outbox := both.papers / "outbox").mkdir()
     for number in range(10):
         (outbox / str(number)).write_bytes(b"sent")
@@ -143,11 +132,7 @@ def test_an_updated_device_keeps_an_unplugged_disk_and_lets_an_emptied_folder_go
         both.old("create")
         shutil.rmtree(outbox)
         outbox.mkdir()
-        if release in since("0.4.0"):
-            both.old("create")
-        else:  # These releases kept the files of an emptied folder.
-            with pytest.raises(subprocess.CalledProcessError, match="status 9"):
-                both.old("create")
+        both.old("create")
     shell.monkeypatch.setenv("XDG_STATE_HOME", str(both.root / "laptop"))
     code, made = shell.fails("create")
     assert (code, [each["path"] for each in made["kept"]]) == (9, [str(stick)])

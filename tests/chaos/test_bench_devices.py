@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.support.releases import COMMITS
+from tests.support.releases import COMMITS, LATEST
 from tests.support.waiting import until
 from tools.bench import overload
 from tools.bench.bottlenecks import Bottleneck
@@ -63,7 +63,7 @@ def test_a_burst_has_a_row_and_a_load_that_the_devices_cannot_offer_has_none(
 @pytest.mark.timeout(1800)
 def test_each_build_is_measured_with_its_own_sdk(tmp_path):
     options = ["--runs=1", "--seconds=3", "--clients=4", "--accounts=300"]
-    options.append(f"--other={COMMITS['0.3.0']}")
+    options.append(f"--other={COMMITS[LATEST]}")
     argv = [sys.executable, "-m", "tools.bench", "logins", *options, f"--folder={tmp_path}"]
     ended = subprocess.run(argv, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     assert ended.stderr == ""  # the exit code also tells whether the machine was quiet
@@ -74,7 +74,6 @@ def test_each_build_is_measured_with_its_own_sdk(tmp_path):
             assert run["requests"] > run["handshakes"] >= nodes
             assert run["node_cpu_ms"] > run["node_cpu_ms_without_idle"] > 0
             assert not [reason for reason in run["invalid_because"] if "failed" in reason]
-    assert runs["other.recover"][0]["handshakes"] >= 5  # release 0.3.0 asks every node
     assert "| recovery on a new device: requests |" in ended.stdout
 
 

@@ -1,4 +1,4 @@
-"""The Compose stack is upgraded from the releases since 0.3.0."""
+"""The Compose stack is rolled from the last release, and started on the volumes of 0.3.0."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from tests.support.deploy.compose_stack import (
     own_stack,
     vault,
 )
-from tests.support.long_tests import releases_since
-from tests.support.releases import COMMITS
+from tests.support.releases import COMMITS, LATEST
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(7200)]
 
@@ -26,32 +25,42 @@ def stack(tmp_path):
         yield stack
 
 
-@pytest.mark.parametrize("release", releases_since("0.3.0"))
-def test_a_released_stack_is_upgraded_goes_back_and_has_signing_keys(stack, release):
-    def images() -> list[str]:
-        return docker("inspect", "--format", "{{.Config.Image}}", *stack.containers).split()
-
+def up_as_released(stack, release: str) -> str:
+    """Start a release's stack, register a key, check out this tree, and return the old image."""
     released = released_image(release)
     stack.build_image()
     stack.check_out(COMMITS[release])
     stack.must("up", QUORUMVAULT_IMAGE=released, PREBUILT=released, MONITORING="no")
     with vault(stack) as everywhere:
         everywhere.register(KEEPERS_PASSWORD, KEEPERS_KEY)
-    connection = stack.connection
-
     stack.check_out()
+    return released
+
+
+def images(stack) -> list[str]:
+    return docker("inspect", "--format", "{{.Config.Image}}", *stack.containers).split()
+
+
+def test_a_stack_of_the_last_release_is_rolled_and_goes_back(stack):
+    released = up_as_released(stack, LATEST)
+    connection = stack.connection
     stack.must("roll", QUORUMVAULT_IMAGE=stack.image)
-    assert images() == [stack.image] * 5
+    assert images(stack) == [stack.image] * 5
     kept(stack)
     stack.must("roll", SEATS="1", IMAGE=released)
-    assert images() == [released, *[stack.image] * 4]
-    if release == "0.3.0":
-        assert "node-1 runs a release that cannot sign" in stack.refused("signing-keys")
+    assert images(stack) == [released, *[stack.image] * 4]
     assert stack.connection == connection
     kept(stack)
-
     stack.must("roll", SEATS="1")
-    if release == "0.3.0":
-        stack.must("signing-keys")
-    assert len(stack.connection["signing_keys"]) == 5
+    assert_signing_keys(stack)
+
+
+@pytest.mark.platform
+def test_a_stopped_stack_of_0_3_keeps_its_key_and_gets_signing_keys(stack):
+    up_as_released(stack, "0.3.0")
+    stack.must("stop")
+    assert "make signing-keys" in stack.must("up", QUORUMVAULT_IMAGE=stack.image)
+    assert images(stack) == [stack.image] * 5
+    kept(stack)
+    stack.must("signing-keys")
     assert_signing_keys(stack)

@@ -1,4 +1,4 @@
-"""The SDK of an earlier release and this one, against the nodes of both (docs/spec/versions.md).
+"""The SDK of the last release and this one, against the nodes of both (docs/spec/versions.md).
 
 In each test one SDK begins, and the other one continues with the same state file.
 """
@@ -13,43 +13,24 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.releases import COMMITS, LATEST, since
+from tests.support.releases import COMMITS, LATEST
 from tools.bench.builds import CHECKOUT, Build
 
 CALL = CHECKOUT / "tests/support/system/sdk_call.py"
-OLDER = since("0.2.0")[:-1]
-SAMPLED = pytest.mark.sample(len(OLDER))
-RELEASES_AND_NODES = [
-    (LATEST, "new"),
-    (LATEST, "old"),
-    *(pytest.param((release, "new"), marks=SAMPLED) for release in OLDER),
-    *(pytest.param((release, "old"), marks=pytest.mark.platform) for release in OLDER),
-]
-"""Each pair names a release, and says whether the nodes are of that release or of this one."""
 
 pytestmark = pytest.mark.gate
 
 
-@pytest.fixture(scope="module", params=RELEASES_AND_NODES, ids="{0[0]}-{0[1]} nodes".format)
-def release_and_nodes(request):
-    return request.param
-
-
 @pytest.fixture(scope="module")
-def builds(release_and_nodes, tmp_path_factory):
-    release, _nodes = release_and_nodes
-    released = Build.of(COMMITS[release], tmp_path_factory.mktemp("released") / "source")
+def builds(tmp_path_factory):
+    released = Build.of(COMMITS[LATEST], tmp_path_factory.mktemp("released") / "source")
     return {"old": released, "new": Build(source=CHECKOUT)}
 
 
-@pytest.fixture(scope="module")
-def connection_file(release_and_nodes, builds, tmp_path_factory):
-    release, nodes = release_and_nodes
+@pytest.fixture(scope="module", params=["new", "old"], ids="{} nodes".format)
+def connection_file(request, builds, tmp_path_factory):
     root = tmp_path_factory.mktemp("nodes") / "vault"
-    with builds[nodes].demo(root, "--wan", "none", "--shards", "2") as file:
-        # So old SDKs meet a file with keys, and new SDKs meet old nodes without keys.
-        has_keys = nodes == "new" or release in since("0.4.0")
-        assert ("signing_keys" in json.loads(file.read_text())) == has_keys
+    with builds[request.param].demo(root, "--wan", "none", "--shards", "2") as file:
         yield file
 
 

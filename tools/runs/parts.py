@@ -95,7 +95,7 @@ _GATE_TESTS = {
     ),
     "releases": (
         "tests/system/test_released_data.py tests/system/test_released_sdk.py",
-        "the data of all releases, their Python SDKs since 0.2.0, and the last release's nodes",
+        "the data of all releases, and the last release's Python SDK and nodes",
     ),
     "python-hosts": (
         "tests/system/test_python_hosts.py tests/deploy/test_client_package.py",
@@ -231,7 +231,7 @@ _PLATFORM_TESTS = {
     ),
     "desktops": ("tests/deploy/test_client_package.py", "the Python client on other platforms"),
     "reproducible": ("tests/deploy/test_release.py", "the build of a release, and its repetition"),
-    "older-deployments": ("tests/deploy", "upgrades from older releases, and other deployments"),
+    "older-deployments": ("tests/deploy", "deployments on the data of older releases, and others"),
     "other": ("tests", "all other tests that are marked 'platform'"),
 }
 PLATFORMS = tuple(by_path("platform", _PLATFORM_TESTS))
