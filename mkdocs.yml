@@ -80,11 +80,8 @@ nav:
       - internals/guess-search.md
       - internals/*
 
-# The two pages of reference/ only point to other pages. Released programs name them in messages.
 not_in_nav: |
   /repository/
-  /reference/deploy.md
-  /reference/signing-command.md
 
 validation:
   omitted_files: warn

@@ -1,8 +1,5 @@
 #!/bin/sh
 # The commands behind `make up` and its siblings: compose.sh COMMAND [OPTION…]
-# up.sh and the other links to this file run the command of their name.
-name=$(basename "$0" .sh)
-[ "$name" = compose ] || set -- "$name" "$@"
 python=${PYTHON:-$(command -v python3.11 || echo python3)}
 "$python" -Sc 'import sys; sys.exit(sys.version_info < (3, 11))' || {
     echo "Python 3.11 or newer is needed: install it, or name it with PYTHON=/path/to/python3.11" >&2

@@ -26,8 +26,6 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
-from quorumvault import _old_pickles
-
 if TYPE_CHECKING:
     from quorumvault._protocol.nodes import Endpoint
     from quorumvault._protocol.record import RecordStatus
@@ -58,8 +56,6 @@ if TYPE_CHECKING:
     from quorumvault.previous import PreviousVault, RetiredVault
     from quorumvault.state_store import StateStore
     from quorumvault.vault import AsyncVault, Vault
-
-_old_pickles.register_earlier_modules()
 
 __all__ = [
     "AlreadyRegistered",

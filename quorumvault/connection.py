@@ -42,8 +42,6 @@ if TYPE_CHECKING:
 SCOPES: Final = "vault:restore vault:manage"
 TOKEN_LIFETIME_S: Final = 600
 """Lifetime of a token; every request gets a new one. A vault accepts up to 24 h."""
-TOKEN_LIFE_S: Final = TOKEN_LIFETIME_S
-"""The name of that constant up to 0.8.0."""
 
 ALGORITHMS: Final = frozenset({"EdDSA", "ES256", "RS256"})
 MAX_CONNECTION_BYTES: Final = 1 << 20
@@ -278,7 +276,7 @@ class VaultMap:
 class ConnectionFile:
     """A loaded connection file, which makes tokens."""
 
-    _jwk: dict[str, Any] | None = None  # An object that 0.8.0 has pickled lacks this attribute.
+    _jwk: dict[str, Any] | None = None
 
     def __init__(
         self,

@@ -18,33 +18,6 @@ from tests.support import ROOT, machine
 from tests.support.deploy.compose_stack import PLACES, Stack
 from tools.runs.parts import BUILDS, GATE, PLATFORMS, SELECTIONS
 
-OLD_MARKED = (
-    "containers incidents upgrades images sites kubernetes machines packages desktops "
-    "python-hosts nodes simulations progress backups libraries"
-)
-"""The targets `test-release-NAME` of release 0.7.0 that run some of the tests of `test-marked`."""
-OLD_PARTS = {
-    "test-clients-release": "typescript mobile phones languages clients",
-    "test-trials": "scale operations",
-    "bug-bank": "bugs-1 bugs-2",
-    "soak": "soak",
-    "fuzz": "fuzz-replicated fuzz-python fuzz-rust",
-}
-"""The other targets of that kind, by the target that now runs their tests."""
-
-
-@functools.cache
-def commands(*targets: str) -> list[str]:
-    """What make would run, without the set-up and without the make that it calls for that."""
-    skipped = [f"--assume-old=setup{each}" for each in ("", "-test", "-release", "-clients")]
-    printed = subprocess.check_output(
-        ["make", "--dry-run", "--silent", "MAKE=true", *skipped, *targets],  # noqa: S607
-        cwd=ROOT,
-        env={"PATH": os.environ["PATH"]},
-        text=True,
-    )
-    return [" ".join(line.split()) for line in printed.splitlines()]
-
 
 def collects(command: str, file: Path) -> bool:
     words = shlex.split(command)
@@ -63,26 +36,6 @@ def files_of_tests(*patterns: str) -> list[Path]:
     ]
 
 
-@pytest.mark.parametrize(("target", "names"), OLD_PARTS.items())
-def test_each_part_of_the_old_test_release_runs_the_target_that_has_its_tests(target, names):
-    for name in names.split():
-        assert commands(f"test-release-{name}") == commands(target) != []
-    (whole,) = commands("test-release")
-    assert target in whole.split()
-
-
-def test_an_old_target_for_marked_tests_runs_some_files_and_not_all():
-    files = [file for file in files_of_tests("test_*.py") if file.is_relative_to("tests")]
-    found = commands(*(f"test-release-{name}" for name in OLD_MARKED.split()))
-    (whole,) = commands("test-marked")
-    assert len(found) == len(OLD_MARKED.split())
-    for command in found:
-        assert command.startswith(whole)
-        assert any(collects(command, file) for file in files), command
-        assert not all(collects(command, file) for file in files), command
-    assert "test-marked" in commands("test-release")[0].split()
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(("mark", "table"), [("gate", BUILDS + GATE), ("platform", PLATFORMS)])
 def test_every_file_belongs_to_exactly_one_part_of_the_gate_and_of_the_platforms(mark, table):
@@ -99,11 +52,6 @@ def test_the_help_says_what_each_part_runs(module, table):
     argv = [sys.executable, "-S", "-m", f"tools.runs.{module}", "--help"]
     listed = subprocess.check_output(argv, cwd=ROOT, text=True).partition("parts:")[2]
     assert re.findall(r"(?m)^  (\S+) +\w", listed) == [part.name for part in table]
-
-
-def test_the_operators_targets_need_no_folder_of_tests(tmp_path):
-    argv = ["make", "--dry-run", "--file", ROOT / "Makefile", "status"]
-    assert "compose.sh status" in subprocess.check_output(argv, cwd=tmp_path, text=True)
 
 
 def test_the_places_for_compose_stacks_share_nothing(tmp_path):

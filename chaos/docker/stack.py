@@ -106,7 +106,7 @@ class Stack(Containers):
             raise DriverError(
                 f"containers of the project {project} exist: another chaos run is active, or one "
                 f"was killed and left them; if so, `QUORUMVAULT_PROJECT={project} CONFIRM=yes "
-                f"{shell_word(DEPLOY / 'down.sh')}` removes them"
+                f"{shell_word(DEPLOY / 'compose.sh')} down` removes them"
             )
 
     async def up(self) -> None:
@@ -118,7 +118,7 @@ class Stack(Containers):
         self._ours = True
         more = self._write_override()
         await run(
-            [str(DEPLOY / "up.sh")],
+            [str(DEPLOY / "compose.sh"), "up"],
             timeout_s=UP_S,
             environment=self._environment() | {"QUORUMVAULT_OVERRIDES": str(more)},
         )
@@ -129,7 +129,7 @@ class Stack(Containers):
             return
         await asyncio.to_thread(self.take_logs)
         environment = self._environment() | {"CONFIRM": "yes", "KEEP": ""}
-        await run([str(DEPLOY / "down.sh")], timeout_s=DOWN_S, environment=environment)
+        await run([str(DEPLOY / "compose.sh"), "down"], timeout_s=DOWN_S, environment=environment)
         self._ours = False
 
     def _environment(self) -> dict[str, str]:

@@ -75,15 +75,6 @@ class RecordStatus:
     abandoned_is_active: bool = False
 
 
-def _load_pickled(status: RecordStatus, values: list[Any]) -> None:
-    """A pickle of an earlier release has fewer values. The newer fields get their defaults."""
-    RecordStatus.__init__(status, *values)
-
-
-# Before Python 3.11.4, `dataclass` replaces a `__setstate__` in the body of a class with slots.
-RecordStatus.__setstate__ = _load_pickled  # type: ignore[attr-defined]
-
-
 def was_used(era: int) -> bool:
     """Whether a record with this era ever had a key, or was deleted."""
     return era % ERAS_PER_EPOCH > 0

@@ -126,22 +126,22 @@ __all__ = [
 ]
 
 _MODULES: Final = {
-    "client": ("Backup",),
-    "client_async": ("AsyncBackup",),
-    "operations.devices": ("Device",),
-    "operations.disable": ("Disabled",),
-    "operations.forget": ("Freed",),
-    "operations.status": ("Status",),
-    "options": ("Check",),
-    "key.lock_state": ("KeyLock",),
-    "key.manager": ("Secured",),
-    "key.key_store": ("FileKeyStore", "KeyStore", "MemoryKeyStore"),
-    "progress": ("SILENT", "Progress"),
-    "restore": ("Restored",),
-    "results": ("Kept", "Lost", "Made", "Notice"),
-    "show": ("Item", "Summary"),
-    "key.strength": ("Strength", "rate"),
-    "verify": ("Verified",),
+    "backup.client": ("Backup",),
+    "backup.client_async": ("AsyncBackup",),
+    "backup.operations.devices": ("Device",),
+    "backup.operations.disable": ("Disabled",),
+    "backup.operations.forget": ("Freed",),
+    "backup.operations.status": ("Status",),
+    "backup.options": ("Check",),
+    "backup.key.lock_state": ("KeyLock",),
+    "backup.key.manager": ("Secured",),
+    "backup.key.key_store": ("FileKeyStore", "KeyStore", "MemoryKeyStore"),
+    "storage.progress": ("SILENT", "Progress"),
+    "backup.restore": ("Restored",),
+    "backup.results": ("Kept", "Lost", "Made", "Notice"),
+    "backup.show": ("Item", "Summary"),
+    "backup.key.strength": ("Strength", "rate"),
+    "backup.verify": ("Verified",),
 }
 """The module of each public name; all others are in `errors`."""
 
@@ -152,8 +152,8 @@ if not TYPE_CHECKING:  # A type checker that saw this function would accept any 
         """Import a public name at its first use (PEP 562)."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = next((module for module, names in _MODULES.items() if name in names), "errors")
-        value: object = getattr(import_module(f"{__name__}.{module}"), name)
+        module = next((each for each, names in _MODULES.items() if name in names), "backup.errors")
+        value: object = getattr(import_module(f"quorumvault.{module}"), name)
         globals()[name] = value
         return value
 
@@ -165,4 +165,4 @@ def __dir__() -> list[str]:
 
 def _for_bundlers() -> None:
     """Never called. A bundler follows this statement, but cannot follow `__getattr__`."""
-    from quorumvault.backup import client_async, messages, progress, storage  # noqa: F401, PLC0415
+    from quorumvault.backup import client_async  # noqa: F401, PLC0415

@@ -89,8 +89,8 @@ def _session_vault_of(request: pytest.FixtureRequest) -> RunningVault | None:
 def _is_reusable(vault: LocalVault) -> bool:
     try:
         return _demo_control.ask(vault.connection_file, "reuse") == "yes"
-    except DemoError as error:  # The program of release 0.8.0 refuses this question.
-        return error.outcome == "refused" and not vault.played
+    except DemoError:
+        return False
 
 
 @pytest.fixture

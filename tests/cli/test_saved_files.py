@@ -174,14 +174,6 @@ WRONG_KEYS = {
 }
 
 
-def test_a_connection_file_that_0_8_0_has_pickled_still_signs(write, cluster):
-    write(private(), "key")
-    loaded = connection.load(write(connection_text(cluster).encode()))
-    vars(loaded).pop("_jwk", None)  # That release had no such attribute.
-    assert signs(loaded)
-    assert connection.TOKEN_LIFE_S == connection.TOKEN_LIFETIME_S
-
-
 def test_a_public_key_that_only_openssh_can_write_is_refused(tmp_path):
     path = tmp_path / "key.pub"
     path.write_bytes(ssh.serialize_ssh_public_key(COMPOSITE.public_key()))

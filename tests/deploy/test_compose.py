@@ -251,7 +251,7 @@ def test_a_second_command_waits_for_the_first(stack):
     with lock_file(stack.project).open() as held:
         fcntl.flock(held, fcntl.LOCK_EX)
         second = subprocess.Popen(
-            [stack.deploy / "up.sh", "--check"],
+            [stack.deploy / "compose.sh", "up", "--check"],
             env=stack.environment,
             stderr=subprocess.PIPE,
             text=True,

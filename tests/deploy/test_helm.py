@@ -268,7 +268,7 @@ def test_the_rendered_commands_validate_provision_and_run_a_node(site, monkeypat
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     objects = site.render("maintenance=true")
     subprocess.run(site.argv(site.mount(objects, "Job/vault-validate")), check=True)
-    argv = site.argv(site.mount(objects, NODE), "sh", "/etc/quorumvault/config/provision.sh")
+    argv = site.argv(site.mount(objects, NODE), "quorumvault-local", "provision", "--init-token")
     subprocess.run(argv, input="\n".join(site.words), text=True, check=True)
     container = site.mount(site.render("maintenance=false"), NODE)
     url = f"http://{site.entry.ops}{container['livenessProbe']['httpGet']['path']}"

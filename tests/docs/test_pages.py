@@ -74,7 +74,7 @@ def test_every_command_line_on_a_page_is_valid(page):
 
 
 def test_every_make_target_that_a_page_shows_exists(page):
-    text = "".join((pages.ROOT / name).read_text() for name in ("Makefile", "tests/aliases.mk"))
+    text = (pages.ROOT / "Makefile").read_text()
     rules = re.findall(r"^\.PHONY:(.*)$", text, re.MULTILINE)
     targets = {word for rule in rules for word in rule.split()}
     wrong = [

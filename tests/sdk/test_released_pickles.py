@@ -1,4 +1,4 @@
-"""Values that an application has pickled with an earlier release can still be loaded.
+"""Values that an application has pickled with release 0.9.0 or later can still be loaded.
 
 Each release has pickled the list `VALUES` into `released_pickles.json`. Never make that file again.
 """
@@ -7,8 +7,6 @@ import base64
 import copy
 import json
 import pickle
-import subprocess
-import sys
 from dataclasses import replace
 from uuid import UUID
 
@@ -16,10 +14,9 @@ import msgspec
 import pytest
 
 from quorumvault import Endpoint, RecordStatus, Registered
-from quorumvault.backup import Disabled
 from quorumvault_engines.api import Receipt
 from tests.support import ROOT
-from tests.support.releases import COMMITS
+from tests.support.releases import since
 
 PICKLES = json.loads((ROOT / "tests/support/sdk/released_pickles.json").read_text())
 STATUS = RecordStatus("active", b"id", None, 1, 9, 10, Receipt(UUID(int=7), 1, 2, 3, 4), True)
@@ -30,21 +27,9 @@ VALUES = [
 ]
 
 
-@pytest.mark.parametrize("release", COMMITS)
+@pytest.mark.parametrize("release", since("0.9.0"))
 def test_the_values_of_a_release_are_loaded_with_all_of_the_current_fields(release):
     assert pickle.loads(base64.b64decode(PICKLES[release])) == VALUES  # noqa: S301
-
-
-def test_the_result_of_disable_is_found_in_the_module_that_had_it_up_to_0_8_0():
-    pickled = b"cquorumvault.backup.operations.devices\nDisabled\n."
-    assert pickle.loads(pickled) is Disabled  # noqa: S301
-
-
-def test_a_process_that_has_not_imported_the_sdk_can_load_them():
-    program = "import pickle, sys; print(pickle.load(sys.stdin.buffer))"
-    pickled = base64.b64decode(PICKLES["0.3.0"])
-    printed = subprocess.check_output([sys.executable, "-c", program], input=pickled)
-    assert printed.decode().strip() == repr(VALUES)
 
 
 def test_a_status_keeps_its_newest_fields_when_it_is_pickled_or_copied():

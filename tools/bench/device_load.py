@@ -37,8 +37,6 @@ IS_CROWD = "--crowd" in sys.argv
 FURTHER_S = 0 if "--proxied" in sys.argv else 0.02
 """For a device of a crowd, each node is this much further away than the one before."""
 HANDSHAKES_S: ContextVar[dict[int | None, float]] = ContextVar("by the port of each node")
-CAN_BE_WATCHED = importlib.util.find_spec("quorumvault._protocol") is not None
-"""The SDK is of release 0.4.0 or later."""
 USED_BEFORE: dict[object, int] = {}
 """By the task of a call: the guesses that had been used before its own."""
 
@@ -58,7 +56,7 @@ def offer_only_the_tls_group() -> None:
 def prepare_crowd() -> None:
     """Share the TLS settings among the devices, save them threads, and watch their guesses.
 
-    The SDK offers none of that, so this replaces private functions of release 0.4.0 and later.
+    The SDK offers none of that, so this replaces private functions.
     """
     SSLProtocol.max_size = 16_384
     gc.set_threshold(10_000, 10, 1_000_000)  # a full collection would stall all devices
@@ -86,13 +84,8 @@ def prepare_crowd() -> None:
             return asyncio.wrap_future(without_a_thread(work, self.name))
 
     transport.tls_context, storage.Worker = shared_context, WithoutWorker
-    storage.start_thread = without_a_thread  # releases 0.4.0 and 0.5.0
-    if importlib.util.find_spec("quorumvault._protocol.era_check"):  # releases 0.4.0 and 0.5.0
-        era_check = importlib.import_module("quorumvault._protocol.era_check").EraCheck
-        watch_guesses(era_check, "confirm", lambda attempted: attempted.value)
-    else:
-        proof = importlib.import_module("quorumvault._protocol.proof")
-        watch_guesses(proof, "prove", lambda right: right.answer.value)
+    proof = importlib.import_module("quorumvault._protocol.proof")
+    watch_guesses(proof, "prove", lambda right: right.answer.value)
 
 
 def watch_guesses(owner: object, name: str, answer_in: Callable[[Any], Any]) -> None:
@@ -213,7 +206,7 @@ class Devices:
 
 if __name__ == "__main__":
     offer_only_the_tls_group()
-    if IS_CROWD and CAN_BE_WATCHED:
+    if IS_CROWD:
         prepare_crowd()
     for order in map(json.loads, sys.stdin):
         devices = Devices(order["file"], order["call"], order["accounts"], order["seconds"])

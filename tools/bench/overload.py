@@ -213,9 +213,7 @@ def measure(builds: Mapping[str, Build], plan: Plan, folder: Path) -> dict[str, 
             title += ", the other build" if name == "other" else ""
             with _SlowVault.of(builds[name], plan, kind, folder) as vault:
                 run = vault.under_load(title, capacity, load)
-            # The report of release 0.4.0 had only one case, which keeps its name.
-            case = "" if (kind, load) == (Bottleneck.CPU, 2) else f".{kind}.{label}"
-            runs[f"{name}.overload{case}"] = run
+            runs[f"{name}.overload.{kind}.{label}"] = run
             left_out = [f"{title}: left out, because {why}" for why in run.invalid_because]
             typer.echo(f"    {'; '.join(left_out or rows([run])[1])}")
     return runs

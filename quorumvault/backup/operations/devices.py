@@ -6,9 +6,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quorumvault.backup.missing import missing_backups, note_forgotten
-
-# Pickles of releases up to 0.8.0 look for `Disabled` here.
-from quorumvault.backup.operations.disable import Disabled  # noqa: F401
 from quorumvault.backup.paths import comparable_device
 from quorumvault.backup.series import Series
 

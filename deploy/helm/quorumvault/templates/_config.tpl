@@ -44,12 +44,11 @@ admin = "{{ include "quorumvault.anyAddress" . }}:9443"
 ops = "{{ include "quorumvault.anyAddress" . }}:9090"
 {{ end }}
 
-{{/* The data of the ConfigMap. provision.sh remains because the manual of release 0.3.0 names it. */}}
+{{/* The data of the ConfigMap. */}}
 {{- define "quorumvault.files" -}}
 {{- $own := dict
   "cluster.json" .Values.clusterFile
   "node.toml" (include "quorumvault.nodeToml" .)
-  "provision.sh" (printf "exec %s \"$@\"\n" (include "quorumvault.provision" .))
 }}
 {{- range keys .Values.files }}
   {{- if hasKey $own . }}

@@ -49,7 +49,6 @@ spec:
               {{- end }}
               QUORUMVAULT_CLUSTER_FILE=/etc/quorumvault/config/cluster.json exec "$@"
             - validate
-          # Not quorumvault-local, which the image of release 0.3.0 lacks.
           args: [quorumvault, config, validate, --strict, --config, /etc/quorumvault/config/node.toml]
           resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 256Mi}}
           {{- include "quorumvault.nodeContainer" . | nindent 10 }}
