@@ -10,8 +10,8 @@ another process, are not touched.
 
 There are three locks, which are taken in this order:
 
-1. `flock` on the token directory, because 0.8.0 knows no other. Any program may hold that one, so
-   we wait only DIRECTORY_WAIT_S for it.
+1. `flock` on the token directory, which also covers a token that was copied without its lock file.
+   Any program may hold that one, so we wait only DIRECTORY_WAIT_S for it.
 2. `flock` on the token's `token.lock`. It makes our processes take turns even without the first.
 3. SoftHSM's own `fcntl` lock on the header, while we judge or mend it. Under this lock, the header
    is empty for a moment during a login of any program.
@@ -50,7 +50,7 @@ _DIRECTORY_POLL_S: Final = 0.002
 _TURN: Final = "token.lock"
 """SoftHSM creates it with each token, and never takes a `flock`."""
 _UNFINISHED_COPY: Final = f"{COPY}.lock"
-"""It may still belong to root. Nodes before 0.8.0 must be able to open every other kind of file."""
+"""It may still belong to root. A node never opens a file with this suffix to sync it."""
 _READ_ONLY: Final = frozenset({errno.EACCES, errno.EPERM, errno.EROFS})
 
 _log: Final = logging.getLogger("quorumvault.hsm")

@@ -70,7 +70,7 @@ SILENT_S: Final = 1
 CLOSE_S: Final = 1.0
 """How long a connection may stay open after its last request when the node stops."""
 CLIENT_HEADERS: Final = {"max_field_size": LARGEST_TOKEN_BYTES + 256, "max_headers": 128}
-"""Room for the largest token. The number is that of release 0.2.0, so a head has up to 2 MiB."""
+"""Room for the largest token. With this number, a head has up to 2 MiB."""
 _OUT_OF_FILES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 _Request = TypeVar("_Request", bound=web.BaseRequest)
 Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]

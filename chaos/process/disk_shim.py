@@ -39,7 +39,7 @@ def build(folder: Path, source: Path = SOURCE) -> Path:
     Raises:
         DiskShimError: there is no C compiler, or it failed.
     """
-    # The folder of a kept demo may have the library of an earlier release.
+    # The folder of a kept demo may have the library of the previous release.
     library = folder / f"{source.stem}-{zlib.crc32(source.read_bytes() + HEADER.read_bytes()):x}.so"
     if library.exists():
         return library

@@ -22,8 +22,7 @@ ENTRY: Final = struct.Struct(">32sQB")
 MOVED: Final = 2
 """In the last byte of an entry: the key has moved to a new vault, and this was its last era here.
 
-The deletion is listed too, in the next era. Release 0.2.0 takes the mark for a lock, which that
-deletion then overrides. So the mark needs no level.
+The deletion is listed too, in the next era. So the mark needs no level.
 """
 Block: TypeAlias = tuple[int, bytes]
 """A log index, and entries of records that had ended by then."""

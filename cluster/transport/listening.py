@@ -72,7 +72,7 @@ def _bind(host: str, port: int, *, add_ipv4: bool = False) -> socket.socket:
 def local_hosts(host: str) -> tuple[str, ...]:
     """Return the hosts to try, in this order, to reach a listener from its own machine.
 
-    A machine may lack `::1`. And up to release 0.6.0, a listener on `[::]` may refuse IPv4.
+    A machine may lack `::1`.
     """
     return _LOOPBACK.get(host, (host,))
 

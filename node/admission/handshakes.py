@@ -31,8 +31,8 @@ if TYPE_CHECKING:
 
 FOR_A_NEW_CALL: Final = 2.5
 FOR_A_LATER_STEP: Final = 0.5
-"""Credits for a finished request. A recovery needs two connections if its client is older than
-0.6.0. It earns more, because some connections are not used, and the queue must not run empty."""
+"""Credits for a finished request. A call earns more than the connections that it needs, because
+some connections are not used, and the queue must not run empty."""
 FOR_A_LATE_TICK: Final = 0.1
 """A worker that is always late must still get the requests that earn it credits."""
 SAVED_CREDITS: Final = 16

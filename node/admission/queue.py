@@ -28,7 +28,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
 
 WAIT_S: Final = 10
-"""The longest wait for a turn. Clients up to release 0.4.0 give a request up after 12 s.
+"""The longest wait for a turn.
+
 Waiting this long lets calls survive a burst or a failover. An earlier refusal would shorten the
 waits under overload, but the vault would complete fewer calls."""
 RETRY_AFTER_S: Final = 20

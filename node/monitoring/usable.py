@@ -30,7 +30,7 @@ class Fitness:
 
     @classmethod
     def of(cls, report: StatusReport) -> Fitness:
-        """Read a status report. An older version does not report every check."""
+        """Read a status report."""
         passed = {name: check.ok for name, check in report.checks.items()}
         passed |= {"hsm": report.hsm.healthy, "state-hash": report.hash_agreement == "agrees"}
         failed = {name for name, ok in passed.items() if not ok}

@@ -64,7 +64,7 @@ class NodeState(Struct):
 
     @property
     def has_lost_files(self) -> bool:
-        """Whether its process has the only copy of its data. Nodes before 0.3.0 cannot tell."""
+        """Whether its process has the only copy of its data."""
         files = self.view.status.checks.get("files") if self.view else None
         return files is not None and not files.ok
 

@@ -155,7 +155,7 @@ def test_softhsms_lock_is_held_until_the_repair_is_durable(token, monkeypatch):
 
 @contextmanager
 def directory_lock(softhsm):
-    """Take the lock that 0.8.0 takes, without waiting."""
+    """Take the lock of the token directory, without waiting."""
     folder = os.open(softhsm.tokens, os.O_RDONLY)
     try:
         fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -164,10 +164,10 @@ def directory_lock(softhsm):
         os.close(folder)
 
 
-def test_a_login_still_keeps_out_the_last_release(softhsm, token):
-    guard = softhsm_header.locked(softhsm.module(), token.settings.token_label)
-    with guard, pytest.raises(BlockingIOError), directory_lock(softhsm):
-        pass
+def test_a_token_without_its_lock_file_is_repaired(token):
+    token.interrupt_a_login(b"")
+    token.header.with_name("token.lock").unlink()
+    assert token.stamp() == ENROLMENT
 
 
 def test_a_directory_that_stays_locked_gives_a_warning_and_the_repair_goes_on(

@@ -97,7 +97,7 @@ function showTiles(state) {
   setText(byId("tile-ready"), `${ready} of ${state.nodes.length}`);
   setText(byId("tile-served"), `${served} of ${state.shards.length}`);
   setText(byId("tile-lag"), lags.length ? grouped(Math.max(...lags)) : "–");
-  const { age_s: age, state: backup } = state.backup ?? { age_s: null }; // older nodes send none
+  const { age_s: age, state: backup } = state.backup ?? { age_s: null };
   setText(byId("tile-backup"), age !== null ? span(age) : backup === "missing" ? "none" : "–");
 }
 

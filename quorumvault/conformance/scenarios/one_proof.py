@@ -1,8 +1,7 @@
 """Nodes that try to get a second proof, or a second try at the password (I6).
 
 `Trial` counts the signatures of every task, so these scenarios only provoke them. The names
-`lying-era` and `witness-*` date from the era check of releases up to 0.5.0, which met the same
-situations. They stay because scripts select scenarios by name.
+`lying-era` and `witness-*` stay as they are, because scripts select scenarios by name.
 """
 
 from __future__ import annotations

@@ -108,7 +108,7 @@ def _lost(step: str, operation: Operation, trial: Trial) -> None:
         trial.register()
     if (step, operation) == ("record", "recover") and trial.declares(ONE_PROOF):
         trial.task("status", "ok")  # such a client reads the record only to check a saved receipt
-    if step == "record":  # a client needs it only with nodes of an earlier release
+    if step == "record":  # a client needs it only if the answers of the nodes lack fields
         trial.vault.old_nodes = set(SEATS)
     elif step == "activation":
         trial.vault.two_step = set(SEATS)
