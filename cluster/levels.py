@@ -1,7 +1,7 @@
 """The levels of stored data that this program knows (versions.md, Levels).
 
-A vault writes at the level of its cluster file, which only `quorumvault cluster finalize` and a
-restore raise. Until then a newer program writes what the older one reads.
+A node writes at the level of its cluster file, which only `quorumvault cluster finalize` and a
+restore raise, but never below `LOWEST_WRITTEN_LEVEL`.
 """
 
 from __future__ import annotations
@@ -11,14 +11,10 @@ from typing import Final
 FIRST_LEVEL: Final = 1
 RESTORE_LEVEL: Final = 2
 """From this level on, a cluster file may have `restore`."""
-ATTRIBUTION_LEVEL: Final = 3
-"""From this level on, the log may have `Attributed` commands, and the state `ExtendedRecord`s."""
 ADDRESS_LEVEL: Final = 3
 """From this level on, the addresses of a member may change."""
-WORKERS_LEVEL: Final = 4
-"""From this level on, a node may have several workers: every peer knows how to reach them."""
-SHARDED_LEDGER_LEVEL: Final = 5
-"""From this level on, a store may have its ledger ordered by shard."""
+LOWEST_WRITTEN_LEVEL: Final = 5
+"""Every node that speaks a link version of this program knows this level."""
 HIGHEST_LEVEL: Final = 5
 LEVELS: Final = tuple(range(FIRST_LEVEL, HIGHEST_LEVEL + 1))
 

@@ -1,15 +1,14 @@
 """Computes a node's stores and stamps for a new number of workers (I4, I8; workers.md, Move).
 
 Rows of a shard are copied unchanged. Ledger totals, marks and the head of the audit trail belong to
-a whole store, so they are divided or joined. From level 5 on, the new stores have a sharded ledger,
-so a copy for the same number of workers converts a store, and also compacts it. This module writes
-nothing itself. `node.startup.move` does the writing, in an order that survives a crash.
+a whole store, so they are divided or joined. A copy for the same number of workers compacts a
+store. This module writes nothing itself. `node.startup.move` does the writing, in an order that
+survives a crash.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import heapq
 from itertools import chain, zip_longest
 from typing import TYPE_CHECKING, Final
 
@@ -17,16 +16,12 @@ import msgspec
 from msgspec import Struct
 
 from cluster import schema, state_hash
-from cluster.levels import SHARDED_LEDGER_LEVEL
 from cluster.ports import Batch
 from cluster.raft.hsm_stamp import Stamped, encode_stamp
-from cluster.snapshots.ledger_file import own_chunks
 from cluster.storage import census
 from cluster.storage.format import StoreForeignError
 from cluster.types import ShardId
 from cluster.workers import worker_of
-from quorumvault_engines.encoding import u32
-from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -80,7 +75,7 @@ def regroup(sources: Stores, config: ClusterConfig, workers: int) -> Iterator[tu
     for worker, table, key, value in chain(
         _events(sources, owners),
         _shards(sources, owners),
-        _ledger(sources, owners, workers, sharded=config.level >= SHARDED_LEDGER_LEVEL),
+        _ledger(sources, owners, workers),
         _marks(sources, owners, workers),
         _identities(sources, config, workers),
     ):
@@ -179,33 +174,21 @@ def _shards(sources: Stores, owners: Sequence[int]) -> _Rows:
                 yield worker, "records", prefix, chunk
 
 
-def _ledger(sources: Stores, owners: Sequence[int], workers: int, *, sharded: bool) -> _Rows:
+def _ledger(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
     """Yield the ledger rows in the order of their keys, so that LMDB writes each page once."""
     rows, hashes = [0] * workers, [state_hash.EMPTY_HASH] * workers
-    for shard, prefix, chunk in (_by_shard if sharded else _by_id)(sources, len(owners)):
-        worker, (count, change) = owners[shard], census.of_ledger([chunk])
-        rows[worker] += count
-        hashes[worker] = state_hash.combine(hashes[worker], change)
-        yield worker, "ledger", prefix, chunk
+    for store, state in sources:
+        for group in state.groups:
+            worker, prefix = owners[group.shard], schema.record_prefix(group.shard, group.row.slot)
+            for chunk in store.packed("ledger", prefix):
+                count, change = census.of_ledger([chunk])
+                rows[worker] += count
+                hashes[worker] = state_hash.combine(hashes[worker], change)
+                yield worker, "ledger", prefix, chunk
     for worker in range(workers):
         totals = schema.LedgerTotals(rows[worker], state_hash.encode_hash(hashes[worker]))
         yield worker, "meta", schema.META_LEDGER, schema.encode_row(totals)
-        if sharded:
-            yield worker, "meta", schema.META_SHARDED_LEDGER, b""
-
-
-def _by_shard(sources: Stores, shards: int) -> Iterator[tuple[int, bytes, bytes]]:
-    for store, state in sources:
-        for group in state.groups:
-            prefix = schema.record_prefix(group.shard, group.row.slot)
-            for chunk in own_chunks(store, group.shard, shards):
-                yield group.shard, prefix, chunk
-
-
-def _by_id(sources: Stores, shards: int) -> Iterator[tuple[int, bytes, bytes]]:
-    tables = [store.items("ledger", *schema.WHOLE_TABLE) for store, _ in sources]
-    for key, value in heapq.merge(*tables):
-        yield shard_of(key, shards), b"", key + u32(len(value)) + value
+        yield worker, "meta", schema.META_SHARDED_LEDGER, b""
 
 
 def _marks(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:

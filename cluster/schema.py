@@ -40,8 +40,8 @@ class ShardMark(Struct, frozen=True, array_like=True, forbid_unknown_fields=True
 META_IDENTITY: Final = b"identity"
 META_LEDGER: Final = b"ledger"
 META_SHARDED_LEDGER: Final = b"sharded-ledger"
-"""An empty row. In a store that has it, a ledger row has the same key as its record, with shard and
-slot. In any other store the key is the record id alone."""
+"""An empty row. It says that a ledger row has the same key as its record, with shard and slot.
+A store without it must be converted (`node.startup.conversion`)."""
 META_AUDIT_HEAD: Final = b"audit-head"
 RECORD_KEY_PREFIX_BYTES: Final = 3
 FIRST_INDEX: Final = 1

@@ -24,7 +24,6 @@ from chaos.sim.clock import SimClock
 from chaos.sim.event_loop import SimLoop
 from chaos.sim.plan import NODES, Job, Work
 from chaos.sim.units import CLUSTER, MS
-from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.state_machine.commands import Prove
 from cluster.types import EPOCH_SPAN, AttemptId, Era, NodeId, RecordId, RegistrationId
 from node.api import proofs, records, registrations
@@ -308,15 +307,14 @@ class SimClient:
         return job.account % 4 == 1 and job not in self._clients.plan.calls
 
     def _ask_attempt(self, job: Job, guess: SimGuess) -> Ask:
-        """Build an attempt's request. Sign-in limits apply only if the node's level allows them."""
+        """Build an attempt's request."""
         age_s = SIGN_IN_AGES_S[digest("sign-in", job.number)[0] % len(SIGN_IN_AGES_S)]
         auth_time = max(1, job.at_ms // 1000 - age_s)
 
         async def attempt(
             node: CallContext, caller: Caller, body: messages.AttemptBody, sent_ns: int
         ) -> Struct:
-            level = self._clients.world.config(node.node_id).level
-            if self._has_sign_in_limits(job) and level >= ATTRIBUTION_LEVEL:
+            if self._has_sign_in_limits(job):
                 caller = replace(caller, limits=SIGN_IN_LIMITS, auth_time=auth_time)
             return await Attempt(node, caller, body, sent_ns).answer()
 

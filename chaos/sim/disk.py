@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.levels import FIRST_LEVEL
 from cluster.ports import TABLES, Batch, Op, Table
-from cluster.schema import META_SHARDED_LEDGER, WHOLE_TABLE, decode_group, group_key, record_prefix
+from cluster.schema import WHOLE_TABLE, decode_group, group_key, record_prefix
 from cluster.storage.disk_space import FULL_BYTES, SHORT_BYTES, Space, SpaceLevel, space_level
 from cluster.storage.format import Macs, StoreDamagedError
 from cluster.types import ShardId
@@ -61,8 +61,6 @@ class SimStore:
 
     def ledger_key(self, record_id: bytes, shards: int) -> bytes:
         """The key of a record's ledger row in this store."""
-        if META_SHARDED_LEDGER not in self.tables["meta"]:
-            return record_id
         shard = ShardId(shard_of(record_id, shards))
         group = decode_group(self.tables["group"][group_key(shard)])
         return record_prefix(shard, group.slot) + record_id

@@ -14,7 +14,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from cluster.levels import ATTRIBUTION_LEVEL
+from cluster.levels import HIGHEST_LEVEL
 from cluster.ports import Batch
 from cluster.raft.hsm_stamp import decode_stamp
 from cluster.raft.messages import RaftMessages, decode_frame
@@ -25,10 +25,8 @@ from cluster.schema import (
     GroupRow,
     decode_group,
     log_key,
-    split_log_value,
 )
 from cluster.state_hash import decode_hash
-from cluster.state_machine.log_entry import NORMAL_ENTRY, entry_level
 from cluster.types import ShardId
 
 if TYPE_CHECKING:
@@ -222,17 +220,9 @@ class Invariants:
             if table == "group" and kind == "put":
                 shard = ShardId(int.from_bytes(key, "big"))
                 self._check_group_row(worker, watched, shard, decode_group(value))
-            elif table == "log" and kind == "put" and worker.store.level < ATTRIBUTION_LEVEL:
-                _, entry_kind, data = split_log_value(value)
-                if entry_kind == NORMAL_ENTRY and entry_level(data) > worker.store.level:
-                    self._report_violation(
-                        f"level: node {worker.id} has an entry above its store's level"
-                    )
         self._check_log_tails(worker, batch)
-        if worker.store.level > self._world.members.level:
-            self._report_violation(
-                f"level: node {worker.id} raised its store before the vault was finalized"
-            )
+        if worker.store.level != HIGHEST_LEVEL:
+            self._report_violation(f"level: node {worker.id} has data above its store's level")
 
     def _check_log_tails(self, worker: SimWorker, batch: Batch) -> None:
         """Check that a batch which overwrites log entries also removes all later entries."""

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 
 from chaos.sim.units import CLUSTER
-from cluster.levels import FIRST_LEVEL, HIGHEST_LEVEL
+from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import ClusterFile, NodeEntry, Retired, at_level
 from cluster.membership.config import ClusterConfig
 from cluster.membership.restore_point import Restore
@@ -30,7 +30,6 @@ class SimMembers(Struct, frozen=True):
     revision: int = 0
     epoch: int = 0
     founding_revision: int = 0
-    level: int = FIRST_LEVEL
 
     @property
     def rules(self) -> Rules:
@@ -54,14 +53,10 @@ class SimMembers(Struct, frozen=True):
         )
         return after, new
 
-    def finalized(self) -> SimMembers:
-        """Return the same members after `cluster finalize` has raised the vault's level."""
-        return msgspec.structs.replace(self, level=HIGHEST_LEVEL)
-
     def restored(self, epoch: int) -> SimMembers:
         """Return the members with which the vault begins after a restore."""
         return msgspec.structs.replace(
-            self.finalized(),
+            self,
             founders=tuple(sorted(self.seats)),
             epoch=epoch,
             founding_revision=self.revision,
@@ -97,7 +92,7 @@ class SimMembers(Struct, frozen=True):
             retired=tuple(retired),
             restore=restore if self.epoch else msgspec.UNSET,
         )
-        return at_level(cluster, self.level)
+        return at_level(cluster, HIGHEST_LEVEL)
 
     def config(self, node_id: NodeId) -> ClusterConfig:
         """The configuration of node `node_id` in this revision."""
@@ -113,7 +108,7 @@ class SimMembers(Struct, frozen=True):
             retired=self.retired,
             revision=self.revision,
             worker=WorkerSlot(0, 1, self.shards),
-            level=self.level,
+            level=HIGHEST_LEVEL,
             epoch=self.epoch,
             founding_revision=self.founding_revision,
             restored_life=UUID(int=self.epoch) if self.epoch else None,

@@ -12,7 +12,6 @@ from chaos.sim.clock import SimClock, VirtualTime
 from chaos.sim.disk import SimStore
 from chaos.sim.worker import SimWorker, Slowness
 from cluster.host.components import NONCE_BYTES
-from cluster.levels import SHARDED_LEDGER_LEVEL
 from cluster.raft.boot import BootRefused, BootState, boot
 from cluster.raft.hsm_stamp import enrolment, next_incarnation
 from cluster.regroup import regroup, regrouped_stamps, same_contents
@@ -136,8 +135,7 @@ class SimNode(SimWorker):
         config = self.members.config(self.id)
         workers = workers or self.world.choose_workers(self)
         booted = self._boot(config)
-        unsharded = not all(state.sharded_ledger for _, state in booted)
-        if workers != len(self.workers) or (unsharded and config.level >= SHARDED_LEDGER_LEVEL):
+        if workers != len(self.workers):
             booted = self._move(booted, config, workers)
         seed = f"{self.world.seed}/{self.id}/{self.process_number}"
         nonce = random.Random(seed).randbytes(NONCE_BYTES) if workers > 1 else None  # noqa: S311

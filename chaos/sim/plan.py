@@ -125,9 +125,9 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     """Whether every node is asked for shares all the time."""
     disasters: tuple[Disaster, ...] = ()
     finalize_ms: int | None = None
-    """The time at which the vault is finalized, which raises its level."""
+    """It has no effect. Plans that were saved by release 0.9.0 or earlier have it."""
     workers: int = 1
-    """At each start, a node gets from 1 to this many workers, if the vault's level allows it."""
+    """At each start, a node gets from 1 to this many workers."""
     slowness: tuple[Slowness, ...] = ()
     """How slow the disk and HSM of each seat are. They stay so after the faults have ended."""
     copies: bool = False
@@ -174,7 +174,7 @@ def draw(seed: int, settings: Settings) -> Plan:
     )
     if settings.restores:
         plan = _with_disasters(rng, plan)
-    return replace(plan, finalize_ms=int(rng.choice([0, rng.random()]) * settings.seconds * 700))
+    return plan
 
 
 def with_calls(seed: int, faults: f.Schedule, demand: Demand = LIGHT) -> Plan:
@@ -200,7 +200,6 @@ def with_calls(seed: int, faults: f.Schedule, demand: Demand = LIGHT) -> Plan:
         jobs=tuple(jobs),
         delay_ms=(5, 20),
         curious=False,
-        finalize_ms=0,
         calls=tuple(calls),
         least_per_second=demand.least_per_second,
     )

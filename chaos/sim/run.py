@@ -111,9 +111,6 @@ def _sum(into: dict[str, int], more: Mapping[str, int]) -> None:
 HEALING_S: Final = 120
 """Virtual seconds within which a healed vault must have leaders and finish all requests."""
 READS_S: Final = 30
-FINALIZE_PAUSE_NS: Final = 500 * MS
-"""The pause between two nodes when the vault is finalized. It is so long that most nodes get log
-entries of the new level before they get the new cluster.json."""
 LOG_CUT_ENTRIES: Final = 40
 LOG_KEEP_ENTRIES: Final = 10
 """The logs are kept short, so that a node that was unavailable for seconds needs a snapshot."""
@@ -197,9 +194,6 @@ class _Life:
             late_frames=bool(plan.seed % 2),
             slowness=plan.slowness,
         )
-        if plan.workers > 1 and plan.finalize_ms == 0:
-            # Finalize the vault now, so that a node's first start can have several workers.
-            world.members = world.members.finalized()
         self.trace = Trace(world)
         self._rules = rules = world.members.rules
         self._reference = Reference(world, rules, self._report_violation)
@@ -321,8 +315,6 @@ class _Life:
         calls += [(job.at_ms, partial(self._users.begin, job)) for job in self._plan.calls]
         for place, planned in enumerate(self._plan.faults):
             calls.append((planned.at_ms, partial(self._injector.apply, planned.fault, place)))
-        if self._plan.finalize_ms is not None:
-            calls.append((self._plan.finalize_ms, partial(self._world.finalize, FINALIZE_PAUSE_NS)))
         last = self._began_ms
         for at_ms, call in calls:
             if self._began_ms <= at_ms < end:

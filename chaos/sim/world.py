@@ -22,11 +22,10 @@ from chaos.sim.node import SimNode
 from chaos.sim.units import MS, SECOND
 from cluster.api import Applied, ProposalResult
 from cluster.host.host import Host
-from cluster.levels import WORKERS_LEVEL
 from cluster.raft.messages import HostFrame, Item, RaftMessages, decode_frame, encode_frame
 from cluster.raft.state import LEADER, Group
 from cluster.raft.worker_frames import split_frame
-from cluster.state_machine.commands import Barrier
+from cluster.state_machine.commands import Attributable, Attributed, Barrier
 from cluster.types import NodeId, ShardId
 
 if TYPE_CHECKING:
@@ -158,7 +157,7 @@ class World:
 
     def choose_workers(self, node: SimNode) -> int:
         """Return the number of workers with which the node starts next."""
-        if self.most_workers == 1 or node.members.level < WORKERS_LEVEL:
+        if self.most_workers == 1:
             return len(node.workers)
         return self.random.randint(1, self.most_workers)
 
@@ -176,18 +175,6 @@ class World:
         for node in list(self.machines):
             self.tell(node)
         return new
-
-    def finalize(self, pause_ns: int) -> None:
-        """Raise the vault's level. The nodes get the new cluster.json `pause_ns` apart."""
-        self.members = self.members.finalized()
-        self.outdated |= set(self.nodes)
-
-        def send(node: NodeId) -> None:
-            self.outdated.discard(node)
-            self.tell(node)
-
-        for place, node in enumerate(self.nodes):
-            self.at(place * pause_ns, partial(send, node))
 
     def tell(self, node_id: int) -> None:
         """Give the newest cluster.json to a running node, unless the test withholds it."""
@@ -408,7 +395,9 @@ class World:
     def propose(
         self, node: int, command: Command, *, timeout_s: float = 8.0, shard: int | None = None
     ) -> list[ProposalResult]:
-        """Propose at a node; the result is appended to the returned list."""
+        """Propose at a node, attributed as a node does; the result is appended to the list."""
+        if isinstance(command, Attributable):
+            command = Attributed(command, self.now // MS)
         results: list[ProposalResult] = []
         machine = self.nodes[NodeId(node)]
         if isinstance(command, Barrier):

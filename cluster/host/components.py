@@ -125,7 +125,6 @@ def _make_state(
             records,
             (state.ledger_rows, state.ledger_hash),
             config.shards,
-            sharded_ledger=state.sharded_ledger,
         ),
         Counters(),
         call_soon,

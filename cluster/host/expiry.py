@@ -6,7 +6,6 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from cluster.host.access import shard_access
-from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.limits import GRACE_STEP_NS, HEARD_NS, MAX_OPEN_EXPIRES, PROPOSER_DEADLINE_S, SECOND
 from cluster.raft.state import LEADER
 from cluster.state_machine.commands import Attributed, Expire
@@ -51,7 +50,7 @@ class Expiry:
         at_ms = int(core.ports.clock.unix_s() * 1000)
         self._proposed.add(record_id)
         self._parts.router.propose(
-            expire if core.level < ATTRIBUTION_LEVEL else Attributed(expire, at_ms),
+            Attributed(expire, at_ms),
             timeout_s=PROPOSER_DEADLINE_S,
             done=lambda _result: self._proposed.discard(record_id),
         )

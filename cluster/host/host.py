@@ -121,8 +121,7 @@ class Host:
         if boot.founding:
             for group in core.groups.values():
                 durability.group_changed(group.shard)
-            if boot.sharded_ledger:
-                durability.batch.put("meta", META_SHARDED_LEDGER, b"")
+            durability.batch.put("meta", META_SHARDED_LEDGER, b"")
         if not boot.incarnation_on_disk:
             config = core.config
             identity = StoreIdentity(
@@ -386,10 +385,6 @@ class Host:
         parts.hashes.adopt(core.peers)
         self._timers.reconcile_soon()
         core.ports.wake()
-
-    def level(self) -> int:
-        """The level up to which this node may propose commands."""
-        return self._core.level
 
     def status(self) -> HostStatus:
         """The present state; cheap enough to be called once a second."""

@@ -13,12 +13,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.raft.proposals import NO_NODE
 from cluster.raft.state import LEADER
 from cluster.schema import log_key, log_value
 from cluster.state_hash import encode_hash
-from cluster.state_machine.log_entry import NORMAL_ENTRY, entry_level
+from cluster.state_machine.log_entry import NORMAL_ENTRY
 from cluster.types import InvariantError, NodeId
 
 if TYPE_CHECKING:
@@ -100,8 +99,6 @@ class ReadyHandler:
         for index, term, kind, data in ready.entries:
             batch.put("log", log_key(group.shard, index), log_value(term, kind, data))
             group.log_bytes += len(data)
-            if kind == NORMAL_ENTRY and self._core.level < ATTRIBUTION_LEVEL:
-                self._core.received_level = max(self._core.level, entry_level(data))
         group.last_index, group.last_term = ready.entries[-1][0], ready.entries[-1][1]
         self._durability.group_changed(group.shard)
 

@@ -12,7 +12,7 @@ from uuid import UUID
 import msgspec
 from msgspec import Struct
 
-from cluster.levels import FIRST_LEVEL
+from cluster.levels import LOWEST_WRITTEN_LEVEL
 from cluster.membership.cluster_file import ClusterFile, retirement_notice
 from cluster.state_machine.record import Rules
 from cluster.types import NodeId, Seat, check
@@ -39,7 +39,8 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
     revision: int
     worker: WorkerSlot
     """The shards of this host; `shards` counts those of the whole vault."""
-    level: int = FIRST_LEVEL
+    level: int = LOWEST_WRITTEN_LEVEL
+    """The level at which the node writes, which may be above that of its cluster file."""
     epoch: int = 0
     founding_revision: int = 0
     restored_life: UUID | None = None
@@ -76,7 +77,7 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
             retired=retired,
             revision=cluster.revision,
             worker=worker or WorkerSlot(0, 1, cluster.shards),
-            level=cluster.level,
+            level=max(cluster.level, LOWEST_WRITTEN_LEVEL),
             epoch=cluster.epoch,
             founding_revision=cluster.founding_revision,
             restored_life=cluster.life_id if cluster.epoch else None,

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from cluster import state_hash
-from cluster.levels import SHARDED_LEDGER_LEVEL
 from cluster.next_step import for_node, replace_node
 from cluster.ports import TABLES
 from cluster.raft.hsm_stamp import Stamp, StampError, decode_stamp
@@ -93,8 +92,6 @@ class BootState:
     ledger_rows: int
     ledger_hash: StateHash
     marks: dict[NodeId, MarkRow]
-    sharded_ledger: bool
-    """See `META_SHARDED_LEDGER`."""
 
 
 def boot(
@@ -184,7 +181,6 @@ def _found(store: ReadView, stamp: Stamp, config: ClusterConfig, incarnation: in
         ledger_rows=0,
         ledger_hash=EMPTY_HASH,
         marks={},
-        sharded_ledger=config.level >= SHARDED_LEDGER_LEVEL,
     )
 
 
@@ -198,9 +194,10 @@ def _resume(
     _check_identity(identity, stamp, config, incarnation)
     groups = tuple(_group(store, config, shard) for shard in config.worker.shards)
     _check_stamp(groups, stamp, config.rules.first_era)
-    sharded = store.get("meta", META_SHARDED_LEDGER) is not None
+    if store.get("meta", META_SHARDED_LEDGER) is None:
+        raise BootRefused("the store is not converted to level 5 yet: start the node again")
     slots = [record_prefix(group.shard, group.row.slot) for group in groups]
-    rows, rows_hash = _ledger(store, slots if sharded else [b""])
+    rows, rows_hash = _ledger(store, slots)
     return BootState(
         founding=False,
         incarnation=incarnation,
@@ -212,7 +209,6 @@ def _resume(
             NodeId(int.from_bytes(key, "big")): decode_marks(value)
             for key, value in store.items("marks", *WHOLE_TABLE)
         },
-        sharded_ledger=sharded,
     )
 
 

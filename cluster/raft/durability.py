@@ -143,7 +143,7 @@ class Durability:
     def _submit(self, now: int) -> None:
         core = self._core
         batch, self.batch = self.batch, Batch()
-        batch.level = core.level
+        batch.level = max(batch.level, core.config.level)
         in_flight = []
         for shard in sorted(self._dirty):
             group = core.groups[shard]

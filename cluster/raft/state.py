@@ -11,7 +11,6 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from cluster.levels import FIRST_LEVEL
 from cluster.limits import (
     ALARM_EVENT_NS,
     HEARD_NS,
@@ -250,13 +249,6 @@ class HostState:
     """The state of another worker of this node is contradicted."""
     disk: DiskSpeed = field(default_factory=DiskSpeed)
     alarms: Alarms = field(default_factory=Alarms)
-    received_level: int = FIRST_LEVEL
-    """The highest level of the entries and snapshots that were stored since the start."""
-
-    @property
-    def level(self) -> int:
-        """The level at which this node writes; the log may bring it before the cluster file."""
-        return max(self.config.level, self.received_level)
 
     @property
     def slow_disk(self) -> bool:

@@ -11,12 +11,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from cluster import state_hash
-from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
 from cluster.limits import MAX_STAGED_COUNTER
 from cluster.snapshots.ledger_file import own_rows
 from cluster.snapshots.snapshot_file import SnapshotDamagedError, group_row, read
 from cluster.state_machine import ledger
-from cluster.state_machine.record import ExtendedRecord, decode_record, ids_match
+from cluster.state_machine.record import decode_record, ids_match
 from cluster.storage import census
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
 from quorumvault_engines._engines import usual_rows, whole_cores
@@ -67,8 +66,6 @@ class Parsed:
     ledger: LedgerChanges
     complete: bool
     """The ledger was complete when its changes were worked out."""
-    level: int
-    """The lowest level whose programs can read the records."""
 
 
 def parse(
@@ -90,10 +87,10 @@ def parse(
     records, found = read(files, file, manifest, shards, rules.limit)
     with store.reading() as view:
         complete = group_row(view, shard).ledger
-        own = own_rows(view, shard, shards)
+        own = own_rows(view, shard)
     threads = verifying_threads(whole_cores(), worker.count)
-    changes, level = ledger_changes(rules, records, own, complete=complete, threads=threads)
-    return Parsed(records, found, own, changes, complete, level)
+    changes = ledger_changes(rules, records, own, complete=complete, threads=threads)
+    return Parsed(records, found, own, changes, complete)
 
 
 def verifying_threads(cores: int, workers: int) -> int:
@@ -107,19 +104,16 @@ def verifying_threads(cores: int, workers: int) -> int:
 
 def ledger_changes(
     rules: Rules, records: Pairs, own: Pairs, *, complete: bool, threads: int = 1
-) -> tuple[LedgerChanges, int]:
-    """Return how the records change this node's rows, and the level that they need."""
+) -> LedgerChanges:
+    """Return how the records change this node's rows."""
     eras = rules.first_era, rules.first_era + EPOCH_SPAN
     cluster_id = rules.cluster_id.bytes
     rows, others = usual_rows(records, own, cluster_id, rules.limit, eras, complete, threads)
     changes = LedgerChanges(rows, {}, census.of_ledger([rows.packed()])[1], {})
     changed: dict[bytes, bytes | None] = {}
-    level = FIRST_LEVEL
     for record_id in map(RecordId, others):
         value, old = records.get(record_id), own.get(record_id)
         record = None if value is None else _check_record(rules, record_id, value)
-        if isinstance(record, ExtendedRecord):
-            level = ATTRIBUTION_LEVEL
         before = None if old is None else ledger.decode_row(old)
         after, alarm = ledger.on_snapshot(rules, record_id, before, record, complete=complete)
         if alarm is not None:
@@ -131,7 +125,7 @@ def ledger_changes(
                 changes.replaced[record_id] = old
     if changed:
         changes.rows = rows.updated(changed)
-    return changes, level
+    return changes
 
 
 def _check_record(rules: Rules, record_id: RecordId, value: bytes) -> Record:

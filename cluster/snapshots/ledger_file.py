@@ -12,7 +12,7 @@ import msgspec
 
 from cluster.limits import MAX_LEDGER_BYTES, MAX_LEDGER_ROWS
 from cluster.raft.messages import LedgerOffer
-from cluster.schema import META_SHARDED_LEDGER, record_prefix
+from cluster.schema import record_prefix
 from cluster.snapshots.snapshot_file import SnapshotDamagedError, group_row, read_pairs, write_pairs
 from cluster.state_machine import ledger, ledger_merge
 from cluster.types import RecordId
@@ -36,16 +36,14 @@ class Merged(NamedTuple):
     """The seats that sent a row which no honest node has, with the reason."""
 
 
-def own_chunks(view: ReadView, shard: ShardId, shards: int) -> Iterator[bytes]:
-    """The stored rows of one shard, packed. Unless the ledger is sharded, this walks all of it."""
-    if view.get("meta", META_SHARDED_LEDGER) is None:
-        return view.packed("ledger", b"", shard, shards)
+def own_chunks(view: ReadView, shard: ShardId) -> Iterator[bytes]:
+    """The stored rows of one shard, packed."""
     return view.packed("ledger", record_prefix(shard, group_row(view, shard).slot))
 
 
-def own_rows(view: ReadView, shard: ShardId, shards: int) -> Pairs:
+def own_rows(view: ReadView, shard: ShardId) -> Pairs:
     """The stored rows of one shard."""
-    return Pairs(b"".join(own_chunks(view, shard, shards)))
+    return Pairs(b"".join(own_chunks(view, shard)))
 
 
 def row_in(rows: Pairs, record_id: bytes) -> LedgerRow | None:
@@ -54,9 +52,7 @@ def row_in(rows: Pairs, record_id: bytes) -> LedgerRow | None:
     return None if value is None else ledger.decode_row(value)
 
 
-def build(
-    store: Store, files: SnapshotFiles, shard: ShardId, shards: int, name: str
-) -> LedgerOffer:
+def build(store: Store, files: SnapshotFiles, shard: ShardId, name: str) -> LedgerOffer:
     """Copy the rows of a complete ledger into file `name`; runs on the background thread.
 
     Raises:
@@ -67,7 +63,7 @@ def build(
         row = group_row(view, shard)
         if not row.ledger:
             raise SnapshotDamagedError(f"shard {shard}: this node's own ledger is not complete")
-        chunks = own_chunks(view, shard, shards)
+        chunks = own_chunks(view, shard)
         size, sha256, count = write_pairs(files, name, chunks, MAX_LEDGER_BYTES)
     if size > MAX_LEDGER_BYTES or count > MAX_LEDGER_ROWS:
         most = f"{MAX_LEDGER_ROWS} rows" if count > MAX_LEDGER_ROWS else f"{MAX_LEDGER_BYTES} bytes"

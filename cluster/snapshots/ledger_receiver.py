@@ -302,7 +302,7 @@ class LedgerReceiver:
         state.merging = True
         state.try_at = now + SECOND
         state.touched = set(core.overlay.ledger_changed)
-        store, rules, shards = core.ports.store, self._rules, core.config.shards
+        store, rules = core.ports.store, self._rules
 
         def merged(result: Merged | Exception | None) -> None:
             if isinstance(result, Exception):
@@ -319,7 +319,7 @@ class LedgerReceiver:
                 state.merged = result.rows
             core.ports.wake()
 
-        core.ports.background.run(lambda: _merge(store, rules, shard, shards, inputs), merged)
+        core.ports.background.run(lambda: _merge(store, rules, shard, inputs), merged)
 
     def _drop_unreachable(self, shard: ShardId, state: _Shard, applied: int, now: int) -> None:
         """Drop a seat's ledger if this node does not reach its index in time: it may be forged.
@@ -392,11 +392,11 @@ class LedgerReceiver:
 
 
 def _merge(
-    store: Store, rules: Rules, shard: ShardId, shards: int, inputs: dict[Seat, _SeatLedger]
+    store: Store, rules: Rules, shard: ShardId, inputs: dict[Seat, _SeatLedger]
 ) -> Merged | None:
     """Runs on the background thread; None if this node has durably applied less than an input."""
     with store.reading() as view:
         if group_row(view, shard).applied < max(each.index for each in inputs.values()):
             return None
-        own = own_rows(view, shard, shards)
+        own = own_rows(view, shard)
     return merge(rules, own, {seat: each.rows for seat, each in inputs.items()})

@@ -140,7 +140,7 @@ class LedgerSender:
             self._build(shard)
 
     def _build(self, shard: ShardId) -> None:
-        core, shards = self._core, self._core.config.shards
+        core = self._core
         members = frozenset(core.peers)
 
         def built(offer: LedgerOffer | None) -> None:
@@ -157,5 +157,5 @@ class LedgerSender:
             core.ports.wake()
 
         self._builder.build(
-            shard, lambda store, files, name: build(store, files, shard, shards, name), built
+            shard, lambda store, files, name: build(store, files, shard, name), built
         )

@@ -2,8 +2,7 @@
 
 Each shard has two slots for its records and ledger rows. The snapshot is staged in the unused one,
 in pieces, and only then raft-rs gets the message. One small batch installs it: slot, hash,
-positions, members and an empty log. A ledger that is not sharded has no slots, so that batch also
-has its rows.
+positions, members and an empty log.
 
 A snapshot never replaces this node's ledger (I1): the ledger's rule for snapshots is applied to
 each record and row while the file is checked, and again at the installation to rows that changed
@@ -216,7 +215,7 @@ class SnapshotReceiver:
                 raise result
             else:
                 stage.parsed = result
-                stage.unwritten = _pieces(result, with_ledger=core.overlay.sharded_ledger)
+                stage.unwritten = _pieces(result)
             core.ports.wake()
 
         store, files, worker = core.ports.store, core.ports.files, core.config.worker
@@ -293,7 +292,7 @@ class SnapshotReceiver:
                 stage.parsed, stage.loaded, stage.unwritten = None, False, iter(())
                 self._spare_slots.uncleared.add(shard)
             elif piece := next(stage.unwritten, None):
-                self._write(shard, *piece, stage.parsed.level)
+                self._write(shard, *piece)
             elif stage.manifest.index <= self._core.raft.status(shard).commit:
                 self._drop(shard, stage, "the log has caught up")
             elif self._awaits_leader(shard, stage):
@@ -309,8 +308,7 @@ class SnapshotReceiver:
         sent_in = RaftHeader.of(self._core.raft, stage.message).term
         return status.leader == NO_NODE and sent_in < status.term
 
-    def _write(self, shard: ShardId, table: Table, packed: bytes, level: int) -> None:
-        self._core.received_level = max(self._core.level, level)
+    def _write(self, shard: ShardId, table: Table, packed: bytes) -> None:
         prefix = record_prefix(shard, self._core.overlay.shards[shard].slot ^ 1)
         self._durability.batch.put_packed(table, prefix, packed)
         self._durability.require_sync()
@@ -372,11 +370,10 @@ class SnapshotReceiver:
             self._core.ledger_refused(shard, f"{alarm} (from a snapshot)")
 
 
-def _pieces(parsed: Parsed, *, with_ledger: bool) -> Iterator[tuple[Table, bytes]]:
+def _pieces(parsed: Parsed) -> Iterator[tuple[Table, bytes]]:
     """Yield the packed rows of the new slot. A changed ledger row comes after the former one."""
     parts: list[tuple[Table, Pairs]] = [("records", parsed.records)]
-    if with_ledger:
-        parts += [("ledger", parsed.own), ("ledger", parsed.ledger.rows)]
+    parts += [("ledger", parsed.own), ("ledger", parsed.ledger.rows)]
     for table, rows in parts:
         for start in range(0, len(rows), STAGE_RECORDS_PER_BATCH):
             yield table, rows.packed(start, start + STAGE_RECORDS_PER_BATCH)

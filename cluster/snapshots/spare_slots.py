@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from cluster.raft.state import HostState
     from cluster.types import ShardId
 
+_TABLES: tuple[Table, ...] = ("records", "ledger")
+
 
 class SpareSlots:
     """The unused slot of each shard of a worker."""
@@ -24,9 +26,6 @@ class SpareSlots:
     def __init__(self, core: HostState, durability: Durability) -> None:
         self._core = core
         self._durability = durability
-        self._tables: tuple[Table, ...] = (
-            ("records", "ledger") if core.overlay.sharded_ledger else ("records",)
-        )
         self.uncleared: set[ShardId] = set(core.config.worker.shards)
         """The shards whose spare slot may have rows to delete; a crash can leave some in any."""
 
@@ -34,7 +33,7 @@ class SpareSlots:
         """Delete one piece in this turn's batch. No other batch may be under way."""
         for shard in sorted(self.uncleared):
             lo, hi = slot_range(shard, self._core.overlay.shards[shard].slot ^ 1)
-            for table in self._tables:
+            for table in _TABLES:
                 rows = islice(self._core.ports.store.items(table, lo, hi), STAGE_RECORDS_PER_BATCH)
                 if last := max((key for key, _ in rows), default=None):
                     self._durability.batch.delete_range(table, lo, last + b"\0")

@@ -12,8 +12,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.decoding import Decoder
-from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
-from cluster.state_machine.commands import Attributed, Barrier, decode_command, erases_data
+from cluster.state_machine.commands import Barrier, decode_command, erases_data
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
@@ -52,13 +51,6 @@ def decode_entry(data: bytes) -> list[Proposed]:
 
     """
     return _decoder.decode(data).commands if data else []
-
-
-def entry_level(data: bytes) -> int:
-    """Return the lowest level whose programs can apply a checked entry."""
-    commands = (decode_command(encoded) for _, _, _, encoded in decode_entry(data))
-    attributed = any(isinstance(command, Attributed) for command in commands)
-    return ATTRIBUTION_LEVEL if attributed else FIRST_LEVEL
 
 
 def last_erasure(entries: Sequence[tuple[int, int, int, bytes]], applied: int) -> int:

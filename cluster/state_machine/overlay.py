@@ -69,15 +69,12 @@ class Overlay:
         shards: dict[int, ShardRecords],
         ledger_totals: tuple[int, StateHash],
         total_shards: int,
-        *,
-        sharded_ledger: bool,
     ) -> None:
         self._store = store
         self.shards = shards
         self.outbox = Outbox(store, list(shards))
         self._rows, self._rows_hash = ledger_totals
         self._total_shards = total_shards
-        self.sharded_ledger = sharded_ledger
         self.ledger_changed: dict[RecordId, LedgerRow] = {}
         self._cached_records: OrderedDict[RecordId, Record] = OrderedDict()
         self._cached_rows: OrderedDict[RecordId, LedgerRow] = OrderedDict()
@@ -115,7 +112,7 @@ class Overlay:
         known = self._cached_rows.get(record_id)
         if known is not None:
             return known
-        prefix = self._shard_of(record_id).durable_prefix if self.sharded_ledger else b""
+        prefix = self._shard_of(record_id).durable_prefix
         stored = self._store.get("ledger", prefix + record_id)
         return None if stored is None else ledger.decode_row(stored)
 
@@ -154,17 +151,15 @@ class Overlay:
     # ---- durability
 
     def write(self, batch: Batch) -> None:
-        """Add every change to the batch."""
+        """Add every change to the batch. The rows of a snapshot were staged with its records."""
         self.outbox.write(batch)
         for records in self.shards.values():
             for record_id, record in records.changed.items():
                 batch.put("records", records.prefix + record_id, encode_record(record))
-        if not self.sharded_ledger:  # otherwise they were staged with the records
-            for rows in self.snapshot_rows.values():
-                batch.put_packed("ledger", b"", rows.packed())
         for record_id, row in self.ledger_changed.items():
-            prefix = self._shard_of(record_id).prefix if self.sharded_ledger else b""
-            batch.put("ledger", prefix + record_id, ledger.encode_row(row))
+            batch.put(
+                "ledger", self._shard_of(record_id).prefix + record_id, ledger.encode_row(row)
+            )
         if self.ledger_changed or self.snapshot_rows:
             totals = LedgerTotals(self._rows, state_hash.encode_hash(self._rows_hash))
             batch.put("meta", META_LEDGER, encode_row(totals))

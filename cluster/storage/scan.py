@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from cluster.schema import META_IDENTITY, META_SHARDED_LEDGER, decode_identity
+from cluster.schema import META_IDENTITY, decode_identity
 from cluster.storage.format import (
     DATA_FILE,
     FORMAT_KEY,
@@ -61,16 +61,6 @@ def scan(path: Path, state_key: bytes, workers: int = 1) -> Scanned:
             f"store {path} cannot be read ({error}): check its permissions, the process's limits "
             "on memory and open files, and the kernel's log for disk errors"
         ) from error
-
-
-def has_unsharded_ledger(path: Path) -> bool:
-    """A quick look without checks; False for a store that is new, absent or cannot be read."""
-    try:
-        file = StoreFile(path / DATA_FILE)
-        in_use = file.look_up("meta", META_IDENTITY) is not None
-        return in_use and file.look_up("meta", META_SHARDED_LEDGER) is None
-    except (StoreDamage, OSError):
-        return False
 
 
 def _shards_and_limit(file: StoreFile, macs: Macs) -> tuple[int, int] | None:

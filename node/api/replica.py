@@ -12,7 +12,6 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 from cluster.api import Applied, NotAppended, ProposalResult, Unknown
-from cluster.levels import ATTRIBUTION_LEVEL
 from cluster.state_machine.commands import (
     Activate,
     Attributable,
@@ -92,15 +91,7 @@ class Replica:
     def attributed(
         self, caller: Caller, command: Attributable, sign_in: SignIn | None = None
     ) -> Command:
-        """The command with its caller and the time, if the vault's level allows that."""
-        if self._host.level() < ATTRIBUTION_LEVEL:
-            if sign_in is not None:  # cluster.json was replaced by hand, and node.toml reloaded
-                raise Problem(
-                    Code.INTERNAL,
-                    "this node cannot enforce guesses_per_sign_in until the vault is finalized; "
-                    "ask another node",
-                )
-            return command
+        """The command with its caller and the time."""
         owner = Owner(caller.tenant, account_hash(self._account_key(caller.tenant), caller.sub))
         return Attributed(command, int(self.clock() * 1000), owner, sign_in)
 

@@ -14,14 +14,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from cluster.levels import WORKERS_LEVEL
 from cluster.membership import cluster_file
 from cluster.membership.cluster_file import split_address
 from node.config import delivery, files
 from node.config.environment import keys_of, overridden
 from node.config.files import ConfigError, read_file
 from node.config.schema import NodeConfig, NodeFile, Settings
-from node.config.tenants import check_level, resolve_tenants
+from node.config.tenants import resolve_tenants
 from quorumvault_engines.inputs.files import read_toml
 from quorumvault_engines.inputs.values import parse_address
 from quorumvault_engines.text import printable
@@ -75,7 +74,6 @@ def resolve(path: Path, raw: dict[str, Any], environment: Mapping[str, str]) -> 
             f"configuration {path}: set both clients.cert_file and clients.key_file, or neither"
         )
     config = _resolved(path, parsed)
-    check_level(path, config.tenants, config.cluster_file)
     if config.workers > 1:
         _check_workers(path, config)
     return config
@@ -87,11 +85,6 @@ def _check_workers(path: Path, config: NodeConfig) -> None:
         cluster = cluster_file.load(config.cluster_file)
     except cluster_file.ClusterFileError as error:
         raise ConfigError(f"{setting} cannot be checked: {error}") from None
-    if cluster.level < WORKERS_LEVEL:
-        raise ConfigError(
-            f"{setting} needs level {WORKERS_LEVEL}, but {config.cluster_file} has level "
-            f"{cluster.level}; use 1 until 'quorumvault cluster finalize' has reached this node"
-        )
     if config.workers > cluster.shards:
         raise ConfigError(
             f"{setting}, but each worker needs a shard and the vault has {cluster.shards}; "

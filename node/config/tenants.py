@@ -12,8 +12,6 @@ from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
 
-from cluster.levels import ATTRIBUTION_LEVEL
-from cluster.membership import cluster_file
 from cluster.state_machine.record import MAX_LIMIT
 from node.config.files import ConfigError, absolute, read_file
 from node.config.public_keys import (
@@ -205,28 +203,6 @@ def resolve_tenants(path: Path, tables: Sequence[TenantTable]) -> tuple[Tenant, 
             raise ConfigError(f"configuration {path}: {where} {error}") from None
         tenants.append(tenant)
     return tuple(tenants)
-
-
-def check_level(path: Path, tenants: Sequence[Tenant], cluster_path: Path) -> None:
-    """Refuse a setting that the vault cannot enforce at the level of its cluster file.
-
-    Raises:
-        ConfigError: one line.
-
-    """
-    name = next((each.name for each in tenants if each.limits.guesses_per_sign_in), None)
-    if name is None:
-        return
-    needs = f"configuration {path}: guesses_per_sign_in of {name!r} needs level {ATTRIBUTION_LEVEL}"
-    try:
-        level = cluster_file.load(cluster_path).level
-    except cluster_file.ClusterFileError as error:
-        raise ConfigError(f"{needs}, which cannot be checked: {error}") from None
-    if level < ATTRIBUTION_LEVEL:
-        raise ConfigError(
-            f"{needs}, but {cluster_path} has level {level}; remove the setting until "
-            "'quorumvault cluster finalize' has reached this node"
-        )
 
 
 def _tuple(value: str | tuple[str, ...] | None) -> tuple[str, ...]:

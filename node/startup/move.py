@@ -11,7 +11,7 @@ A start that finds the marker checks the stores that count, and does step 6. A r
 and 4 to 6 for the stores that it has loaded.
 
 A *rewrite* replaces one store by a copy, with steps 1 and 3 alone. The copy fits the same stamp, so
-a rename makes it count. It converts a store from before level 5, and compacts any store.
+a rename makes it count. It compacts any store, and converts one from before level 5.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from cluster.levels import SHARDED_LEDGER_LEVEL
 from cluster.next_step import replace_node
 from cluster.raft.boot import BootRefused, own_stamp
 from cluster.raft.hsm_stamp import encode_workers, next_incarnation
@@ -37,12 +36,12 @@ from cluster.storage import layout
 from cluster.storage.data_dir import DataDirError
 from cluster.storage.disk_space import Space, bytes_to_start
 from cluster.storage.format import DATA_FILE, REPLACE_NODE, StoreError
-from cluster.storage.scan import has_unsharded_ledger
 from cluster.storage.snapshot_dir import STAT_BLOCK_BYTES
 from cluster.storage.store import LmdbStore
 from cluster.workers import WorkerSlot
 from hsm import HsmError, stamps
 from node import systemd
+from node.startup.conversion import UnconvertedStore, needs_conversion
 from node.startup.stores import check_layout, open_store, read_stamps
 from quorumvault_engines.durable_file import sync_directory
 
@@ -84,7 +83,7 @@ def check_room(node: NodeConfig, shards: int, source: int, used: int) -> None:
 
 def check_room_to_convert(node: NodeConfig, path: Path, used: int) -> None:
     """Refuse the conversion of the store in `path`, like `check_room`."""
-    _check_copies(node, _only(node, path, used), "the conversion", "then restart the node")
+    _check_copies(node, _only(node, path, used), "the conversion", "then start the node")
 
 
 def _only(node: NodeConfig, path: Path, used: int) -> list[int]:
@@ -174,10 +173,8 @@ class ShardMover:
         stamped = self._recover()
         if len(stamped) != self.node.workers:
             self._move(stamped)
-        elif self.config.level >= SHARDED_LEDGER_LEVEL:
-            for index, path in enumerate(layout.store_paths(self.directory.path, len(stamped))):
-                if has_unsharded_ledger(path):
-                    self._convert(stamped, index, path)
+        else:
+            self._convert(stamped)
         return next_incarnation(stamped)
 
     def compact(self) -> None:
@@ -199,15 +196,7 @@ class ShardMover:
                 parts = _only(node, path, store.space().map_used)
                 _check_copies(node, parts, "the compaction", "then repeat the command")
             for index, (path, (store, state)) in enumerate(zip(paths, sources, strict=True)):
-                try:
-                    self._rewrite((store, without_applied_log(state)), stamped, index, path)
-                except (BootRefused, StoreError, OSError) as error:
-                    raise StoreError(
-                        f"{path} could not be compacted ({self._reason(error)}), and has lost"
-                        " nothing: check the disk, then repeat the command"
-                    ) from error
-                finally:
-                    _remove_spare_copy(path)
+                self._rewrite((store, without_applied_log(state)), stamped, index, path)
 
     def _reserve_room(self, undo: ExitStack) -> None:
         """Keep some room for the next start, in case a copy fills the disk and is interrupted.
@@ -265,29 +254,37 @@ class ShardMover:
         clean_up(self.directory, self.hsm.call, source, target, keep=target)
         self._progress("done")
 
-    def _convert(self, stamped: Sequence[bytes], index: int, path: Path) -> None:
-        """Replace a store by a copy with a sharded ledger. If none can be made, it stays in use."""
-        self._progress(f"converting {path} to level {SHARDED_LEDGER_LEVEL}")
+    def _convert(self, stamped: Sequence[bytes]) -> None:
+        """Rewrite each store of a lower level. All are checked first, as for a compaction."""
+        paths = layout.store_paths(self.directory.path, len(stamped))
+        due = {index: path for index, path in enumerate(paths) if needs_conversion(path)}
+        if not due:
+            return
         with ExitStack() as undo:
             self._reserve_room(undo)
-            undo.callback(_remove_spare_copy, path)
-            source = self._open_one(undo, stamped, index, path)
-            try:
-                check_room_to_convert(self.node, path, source[0].space().map_used)
-                self._rewrite(source, stamped, index, path)
-            except (BootRefused, DataDirError, StoreError, OSError) as error:
-                self._progress(f"{path} is not converted, and stays in use: {self._reason(error)}")
-                return
-        self._progress(f"converted {path}")
+            sources = {i: self._open_one(undo, stamped, i, path) for i, path in due.items()}
+            for index, path in due.items():
+                check_room_to_convert(self.node, path, sources[index][0].space().map_used)
+            for index, path in due.items():
+                self._progress(f"converting {path} to level {self.config.level}")
+                self._rewrite(sources[index], stamped, index, path)
+                self._progress(f"converted {path}")
 
     def _rewrite(self, source: _Store, stamped: Sequence[bytes], index: int, path: Path) -> None:
-        """Replace the store in `path` by a checked copy; `_remove_spare_copy` must follow."""
+        """Replace the store in `path` by a checked copy."""
         aside = path / layout.CONVERTING
-        with ExitStack() as undo:
-            undo.callback(source[0].close)  # The old file's space is free only when it is closed.
-            self._copy([source], {index: aside})
-            self._compare([source], [self._open_one(undo, stamped, index, aside)])
-            (aside / DATA_FILE).replace(path / DATA_FILE)
+        try:
+            with closing(source[0]), ExitStack() as undo:  # Closing frees the old file's space.
+                self._copy([source], {index: aside})
+                self._compare([source], [self._open_one(undo, stamped, index, aside)])
+                (aside / DATA_FILE).replace(path / DATA_FILE)
+        except (BootRefused, StoreError, OSError) as error:
+            raise StoreError(
+                f"{path} could not be rewritten ({self._reason(error)}), and has lost nothing:"
+                " check the disk, then try again"
+            ) from error
+        finally:
+            _remove_spare_copy(path)
 
     def _reason(self, error: Exception) -> str:
         """Without its next step: a damaged copy is no reason to replace the node."""
@@ -304,8 +301,9 @@ class ShardMover:
         self._progress(f"checking {path}")
         config = self.config.for_worker(WorkerSlot(index, len(stamped), self.config.shards))
         key, incarnation = self.hsm.state_key, next_incarnation(stamped)
+        kind = UnconvertedStore if needs_conversion(path) else LmdbStore
         store, state = open_store(
-            undo, self.node, config, key, stamped[index], incarnation, path=path
+            undo, self.node, config, key, stamped[index], incarnation, path=path, kind=kind
         )
         # Only a running node needs these entries, whose size grows with the deleted accounts.
         groups = tuple(dataclasses.replace(each, ended=b"") for each in state.groups)

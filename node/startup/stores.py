@@ -100,12 +100,13 @@ def open_store(
     incarnation: int,
     *,
     path: Path | None = None,
+    kind: type[LmdbStore] = LmdbStore,
 ) -> tuple[LmdbStore, BootState]:
     """Open and check the store of `config.worker`, or its copy; raises BootRefused, StoreError."""
     slot = config.worker
     path = path or layout.store_paths(node.data_dir, slot.count)[slot.index]
     name = path.relative_to(node.data_dir)
-    store = LmdbStore.open(path, state_key, map_bytes=node.store.map_bytes, workers=slot.count)
+    store = kind.open(path, state_key, map_bytes=node.store.map_bytes, workers=slot.count)
     undo.callback(store.close)
     check_shards(slot, (key for key, _ in store.items("group", *WHOLE_TABLE)), name)
     try:

@@ -46,20 +46,23 @@ def validate(
     """Check a node's TOML file, its environment variables and the keys of its tenants.
 
     It refuses a change that would hide a tenant's accounts. It warns if the cluster file or a
-    certificate is unusable, or if a listener's address differs from the cluster file.
+    certificate is unusable, if a listener's address differs from the cluster file, or if the next
+    start lacks the room to move or convert the stores.
     """
     from cluster.membership import cluster_file
     from node.config import account_names, preflight
-    from quorumvault.admin.doctor import ip_versions
+    from quorumvault.admin.doctor import gather, ip_versions
 
     loaded = _load(config, probe=not offline).config
     in_use = account_names.remembered(loaded.data_dir)
     for line in account_names.unconfirmed(in_use, loaded.tenants).values():
         raise Failure(f"configuration {config}: {line}", Exit.USAGE)
     problems = list(preflight.problems(loaded))
-    if not (offline or problems):
-        entry = cluster_file.load(loaded.cluster_file).node(loaded.node_id)
-        gaps = ip_versions.gaps(loaded, entry)
+    if not problems:
+        cluster = cluster_file.load(loaded.cluster_file)
+        if (move := gather.move(loaded, cluster.shards)) and move.refusal:
+            problems.append(move.refusal)
+        gaps = () if offline else ip_versions.gaps(loaded, cluster.node(loaded.node_id))
         problems += [f"{each.found}; {each.next_step}" for each in gaps if each.is_unreachable]
     if strict and problems:
         raise Failure(f"configuration {config}: {problems[0]}", Exit.USAGE)

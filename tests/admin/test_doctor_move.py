@@ -39,6 +39,6 @@ def test_a_move_without_room_fails(tmp_path, monkeypatch, on_disk, workers, free
     config = SimpleNamespace(
         data_dir=tmp_path, workers=workers, store=SimpleNamespace(map_bytes=map_bytes)
     )
-    findings = examine._examine_disk(config, SimpleNamespace(shards=8, level=5))
+    findings = examine._examine_disk(config, SimpleNamespace(shards=8))
     failed = [each for each in findings if each.level is Level.FAIL]
     assert [(each.check, each.next_step) for each in failed] == ([("move", step)] if step else [])

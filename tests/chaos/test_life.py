@@ -37,16 +37,14 @@ def test_each_option_is_regretted_at_each_stage_of_a_restore_of_one_or_both_vaul
     assert found == set(itertools.product(OTHER_OPTIONS, stages, [(0,), (1,), (0, 1)]))
 
 
-def test_no_step_needs_a_vault_or_a_level_that_is_still_to_come():
+def test_no_step_needs_a_vault_that_is_still_to_come():
     for plan in PLANS:
-        allows_workers = [plan.start != "0.1.0"]
+        vaults = 1
         for step in plan.steps:
-            allows_workers += [True] * (step.kind == "succeed")
-            for vault in step.vaults:
-                allows_workers[vault] |= step.kind in {"finalize", "restore"}
-                assert allows_workers[vault] or step.workers is None
+            vaults += step.kind == "succeed"
+            assert max(step.vaults) < vaults
             assert step.away != step.seat
-        assert len(allows_workers) == 2
+        assert vaults == 2
 
 
 def after(story: str) -> Judge:

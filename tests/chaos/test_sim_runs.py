@@ -88,8 +88,8 @@ BEFORE_A_RELEASE = [
 @pytest.mark.parametrize("seed", [*SEEDS, *BEFORE_A_RELEASE])
 def test_a_random_run_breaks_no_rule(seed):
     plan = draw(seed, Settings(workers=1, slow_devices=False))
-    if seed in BROKE_A_RULE_ONCE:  # these would change the timing that made the seed fail
-        plan = replace(plan, finalize_ms=None, copies=False)
+    if seed in BROKE_A_RULE_ONCE:  # copies would change the timing that made the seed fail
+        plan = replace(plan, copies=False)
     verdict = run_plan(plan)
     assert not verdict.broken, verdict.broken
 

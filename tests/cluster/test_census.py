@@ -141,7 +141,7 @@ SLOT, OWN, FOREIGN = schema.record_prefix(1, 0), IN_SHARD[1][0], IN_SHARD[0][0]
 
 def contents(records=(), ledger=()):
     """A store of several runs of pages. The given rows are in its counts and hashes."""
-    batch, shards = Batch(), []
+    batch, shards, ledger_rows = Batch(), [], dict.fromkeys(IDS, encode(ROWS[0])) | dict(ledger)
     for shard, ids in enumerate(IN_SHARD):
         rows = {key: encode(RECORDS[n % len(RECORDS)]) for n, key in enumerate(ids)}
         rows.update(records if shard else ())
@@ -151,11 +151,12 @@ def contents(records=(), ledger=()):
             hash=state_hash.encode_hash(hash_of(rows)),
         )
         batch.put("group", schema.group_key(shard), encode(group))
-        batch.put_packed("records", schema.record_prefix(shard, 0), packed(rows))
+        prefix = schema.record_prefix(shard, 0)
+        batch.put_packed("records", prefix, packed(rows))
+        batch.put_packed("ledger", prefix, packed({key: ledger_rows[key] for key in ids}))
         shards.append(rows)
-    rows = dict.fromkeys(IDS, encode(ROWS[0])) | dict(ledger)
-    batch.put_packed("ledger", b"", packed(rows))
-    totals = schema.LedgerTotals(len(rows), state_hash.encode_hash(hash_of(rows)))
+    totals = schema.LedgerTotals(len(IDS), state_hash.encode_hash(hash_of(ledger_rows)))
+    batch.put("meta", schema.META_SHARDED_LEDGER, b"")
     batch.put("meta", schema.META_LEDGER, encode(totals))
     identity = schema.StoreIdentity(CONFIG.life_id.bytes, CONFIG.node_id, 2, LIMIT, 0)
     batch.put("meta", schema.META_IDENTITY, encode(identity))
@@ -205,9 +206,9 @@ def test_an_invalid_row_prevents_startup_even_if_all_checksums_match(tmp_path, r
     ("table", "key", "value", "message"),
     [
         ("records", SLOT + OWN, RECORDS[1], "records do not match"),
-        ("ledger", OWN, ROWS[1], "rows do not match"),
+        ("ledger", SLOT + OWN, ROWS[1], "rows do not match"),
         ("records", SLOT + OWN[:-1], RECORDS[1], "no record id"),
-        ("ledger", OWN + b"\0", ROWS[1], "no record id"),
+        ("ledger", SLOT + OWN + b"\0", ROWS[1], "no record id"),
     ],
     ids=["record", "ledger row", "short key", "long key"],
 )

@@ -113,7 +113,7 @@ def test_a_full_ledger_gives_no_share_regardless_of_the_log():
     row = node.host.ledger_row(account.record_id)
     other = [bytes([n]) * 32 for n in range(2)]
     forged = LedgerRow(row.floor, row.current, row.proved, tuple(other))
-    node.store.tables["ledger"][account.record_id] = encode_row(forged)
+    node.store.tables["ledger"][node.store.ledger_key(account.record_id, 2)] = encode_row(forged)
     node.host._core.overlay._cached_rows.clear()
     assert verdict(world, 1, account, 1) == LedgerFull()
 

@@ -1,12 +1,11 @@
-"""A shard is many times larger than a batch, and the ledger is sharded (I1, I4)."""
+"""A shard is many times larger than a batch (I1, I4)."""
 
 import pytest
 from msgspec.structs import replace
 
 from chaos.sim import Account, World
-from chaos.sim.members import SimMembers
 from cluster.limits import MAX_LEDGER_BYTES, MAX_SNAPSHOT_BYTES
-from cluster.schema import META_SHARDED_LEDGER, record_prefix
+from cluster.schema import record_prefix
 from cluster.state_machine.ledger import encode_row
 from cluster.state_machine.record import encode_record
 from cluster.state_machine.restore import derived_row, restored
@@ -26,8 +25,8 @@ def _small_batches(monkeypatch):
         monkeypatch.setattr(f"cluster.snapshots.{module}.STAGE_RECORDS_PER_BATCH", PIECE)
 
 
-def finalized(shards=1):
-    return World(3, shards=shards, members=SimMembers.founded(5, shards, 3, 600).finalized())
+def new_world(shards=1):
+    return World(3, shards=shards, grace_s=600)
 
 
 def fill(world):
@@ -81,7 +80,7 @@ def assert_caught_up(world, node):
 
 
 def test_no_batch_of_a_snapshot_grows_with_the_shard():
-    world = fill(finalized())
+    world = fill(new_world())
     away = left_behind(world)
     counts = changes_by_batch(world, away)
     assert_caught_up(world, away.start())
@@ -101,7 +100,7 @@ def join_with_lost_attempts(world):
 
 
 def test_no_batch_of_a_merge_grows_with_the_shard():
-    world = fill(finalized())
+    world = fill(new_world())
     new, merged = join_with_lost_attempts(world)
     counts = changes_by_batch(world, new)
     finish(world)
@@ -112,7 +111,7 @@ def test_no_batch_of_a_merge_grows_with_the_shard():
 @pytest.mark.slow
 @pytest.mark.parametrize("event", ["charges", "snapshot", "crash"])
 def test_a_half_written_merge_gives_no_share_and_loses_no_attempt(monkeypatch, event):
-    world = fill(finalized())
+    world = fill(new_world())
     new, _ = join_with_lost_attempts(world)
     merger = new.host._parts.ledger_receiver
     world.until(lambda: any(row and row.ids for row in rows_of(new)), seconds=20)
@@ -145,7 +144,7 @@ def test_a_half_written_merge_gives_no_share_and_loses_no_attempt(monkeypatch, e
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("batches", range(2, 32))
 def test_a_crash_after_any_batch_leaves_the_old_ledger_or_the_new_one(batches):
-    world = fill(finalized())
+    world = fill(new_world())
     old = rows_of(world.nodes[5])
     away = left_behind(world)
     counts = changes_by_batch(world, away)
@@ -159,7 +158,7 @@ def test_a_crash_after_any_batch_leaves_the_old_ledger_or_the_new_one(batches):
 
 
 def test_a_row_that_changes_while_a_snapshot_is_staged_reaches_the_new_slot():
-    world = fill(finalized())
+    world = fill(new_world())
     away, account = left_behind(world).start(), ACCOUNTS[1]
     world.until(lambda: any(key[2] == 1 for key in away.store.tables["ledger"]))
     overlay, before = away.host._core.overlay, away.host.ledger_row(account.record_id)
@@ -173,22 +172,8 @@ def test_a_row_that_changes_while_a_snapshot_is_staged_reaches_the_new_slot():
     assert away.start().host.ledger_row(account.record_id) == after
 
 
-def test_a_node_converts_its_ledger_at_the_first_start_after_finalizing():
-    world = fill(World(shards=1, grace_s=600))
-    node = world.nodes[5]
-    world.finalize(pause_ns=0)
-    world.applied(1, ACCOUNTS[0].charge(1))
-    world.run(1)
-    before = rows_of(node)
-    assert META_SHARDED_LEDGER not in node.store.tables["meta"]
-    node.crash()
-    node.start()
-    assert node.store.tables["ledger"].keys() == node.store.tables["records"].keys()
-    assert rows_of(node) == before
-
-
 def test_the_ledger_of_a_restored_shard_fits_a_file_if_its_snapshot_does():
-    world = fill(finalized())
+    world = fill(new_world())
     world.applied(1, ACCOUNTS[0].charge(1))
     world.applied(1, ACCOUNTS[0].prove(1))
     rules = replace(world.members, limit=10, epoch=1).rules
@@ -200,7 +185,7 @@ def test_the_ledger_of_a_restored_shard_fits_a_file_if_its_snapshot_does():
 @pytest.mark.slow
 def test_the_workers_of_a_new_node_do_not_wait_for_each_others_ledger_files():
     """The worst case: each seat is first asked for four other shards."""
-    world = finalized(shards=16).start()
+    world = new_world(shards=16).start()
     world.nodes[5].crash()
     world.nodes[4].crash()
     for seat in (1, 2, 3):

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def world(either_ledger):
+def world():
     return World(shards=1, grace_s=600).start()
 
 

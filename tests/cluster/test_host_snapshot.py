@@ -3,20 +3,15 @@
 import dataclasses
 
 import pytest
-from msgspec.structs import replace
 
 from chaos.sim import MS, Account, World
 from chaos.sim.disk import SimFiles, SimSpace
-from chaos.sim.members import SimMembers
 from cluster import limits
 from cluster.api import Give, Wait
 from cluster.ports import Batch
 from cluster.schema import GroupRow, decode_group, encode_row, group_key
 from cluster.snapshots.snapshot_file import build
-from cluster.state_machine.commands import Attributed, SignIn
 from cluster.state_machine.ledger import LedgerRow, decode_row
-
-pytestmark = pytest.mark.usefixtures("either_ledger")
 
 
 def busy(world, account, numbers, node=None):
@@ -445,24 +440,6 @@ def test_erased_data_stays_in_the_log_for_less_than_ten_minutes():
 
 
 @pytest.mark.usefixtures("short_logs")
-def test_a_level_3_entry_or_snapshot_raises_the_store_level_before_the_cluster_file_arrives():
-    members = replace(SimMembers.founded(5, 2, 100, 5.0), level=1)
-    world = World(limit=100, members=members).start()
-    account, limited = (Account(name).enrol(world, 1) for name in ("user", "limited"))
-    away = left_behind(world, account, count=50)
-    assert {node.store.level for node in world.nodes.values()} == {1}
-    world.applied(world.leader(), Attributed(limited.charge(1), 0, None, SignIn(100, 3)))
-    busy(world, account, range(100, 150))
-    world.run(3)
-    assert {node.store.level for node in world.alive} == {3}
-    away.start()
-    world.until(lambda: away.host.status().counters.snapshots_installed == 1)
-    world.until(world.settled)
-    assert (away.members.level, away.store.level, away.host.level()) == (1, 3, 3)
-    assert len(world.state_hashes()) == 1
-
-
-@pytest.mark.usefixtures("short_logs")
 @pytest.mark.parametrize("next_leader", ["unknown", "known", "offering"])
 def test_a_fetched_snapshot_is_installed_although_its_leader_is_gone(monkeypatch, next_leader):
     world = World(limit=100).start()
@@ -475,7 +452,7 @@ def test_a_fetched_snapshot_is_installed_although_its_leader_is_gone(monkeypatch
         world.until(lambda: receiver.active(0) and receiver._stages[0].parsed is not None)
         stage = receiver._stages[0]
         for piece in stage.unwritten:
-            receiver._write(0, *piece, stage.parsed.level)
+            receiver._write(0, *piece)
         term = raft.status(0).term
         world.nodes[world.leader()].crash()
         world.until(lambda: raft.status(0).term > term)

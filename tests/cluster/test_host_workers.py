@@ -3,7 +3,6 @@
 import pytest
 
 from chaos.sim import Account, Killed, World
-from chaos.sim.members import SimMembers
 from cluster.api import Give, NotAShareServer
 from cluster.raft.boot import BootRefused
 from cluster.raft.hsm_stamp import decode_stamp
@@ -15,7 +14,7 @@ FIRST, LAST = Account("first", 0, SHARDS), Account("last", SHARDS - 1, SHARDS)
 
 @pytest.fixture
 def world():
-    world = World(shards=SHARDS, members=SimMembers.founded(5, SHARDS, 3, 5.0).finalized())
+    world = World(shards=SHARDS)
     for node in world.nodes.values():
         node.start(workers=node.id)
     world.until(world.led)

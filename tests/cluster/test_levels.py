@@ -6,6 +6,8 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from chaos.sim import Account, World
+from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import (
     ClusterFileError,
     at_level,
@@ -27,12 +29,25 @@ FILES = [at_level(each, level) for each in (FOUNDING, REPLACED) for level in (1,
 def test_a_file_is_newer_if_neither_revision_nor_level_is_lower(old, new):
     follows = new.revision >= old.revision and new.level >= old.level
     assert extends(new, old) == follows
-    configs = [ClusterConfig.from_file(each, 1) for each in (old, new)]
+    configs = [replace(ClusterConfig.from_file(each, 1), level=each.level) for each in (old, new)]
     if follows:
         assert is_newer(*configs) == (new != old)
     else:
         with pytest.raises(InvariantError):
             is_newer(*configs)
+
+
+@pytest.mark.parametrize("first", ["cluster file", "data"])
+def test_the_store_rises_to_a_next_level_with_the_cluster_file_or_with_its_data(first):
+    world = World().start()
+    node, level = world.nodes[1], HIGHEST_LEVEL + 1
+    if first == "cluster file":
+        node.host.adopt(replace(world.config(1), level=level))
+    else:
+        node.host._parts.durability.batch.level = level
+        Account("user").enrol(world, 1)
+    world.run(1)
+    assert (node.store.level, world.nodes[2].store.level) == (level, HIGHEST_LEVEL)
 
 
 def test_a_replacement_keeps_the_level_and_the_life():

@@ -4,24 +4,21 @@ from random import Random
 from uuid import UUID
 
 import pytest
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from cluster import state_hash
-from cluster.levels import ATTRIBUTION_LEVEL, FIRST_LEVEL
 from cluster.snapshots import ledger_file
 from cluster.snapshots.contents import ledger_changes, verifying_threads
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
 from cluster.state_machine import ledger_merge
 from cluster.state_machine.ledger import NO_ROW, LedgerRow, encode_row, on_snapshot
 from cluster.state_machine.record import (
-    ExtendedRecord,
     LastProof,
     Record,
     Registration,
     Rules,
     encode_record,
 )
-from cluster.state_machine.sign_ins import SignIns
 from cluster.storage import census
 from cluster.types import EPOCH_SPAN
 from quorumvault_engines._engines import Pairs, ed25519_public_key, ed25519_sign, usual_rows
@@ -78,7 +75,7 @@ def some_state(random, rules):
 def test_a_snapshot_changes_rows_totals_and_alarms_as_the_ledger_rules_say(rules, complete):
     records, rows = some_state(Random(1), rules)
     own, keys = pairs(rows, encode_row), list(rows)
-    changes, level = ledger_changes(rules, pairs(records, encode_record), own, complete=complete)
+    changes = ledger_changes(rules, pairs(records, encode_record), own, complete=complete)
     changes.leave_out(keys[:50])
     ruled = {k: on_snapshot(rules, k, rows[k], records[k], complete=complete) for k in keys[50:]}
     changed = {key: row for key, (row, _) in ruled.items() if row != rows[key]}
@@ -89,7 +86,6 @@ def test_a_snapshot_changes_rows_totals_and_alarms_as_the_ledger_rules_say(rules
         count + len(changes.rows) - len(changes.replaced),
         state_hash.combine(state, changes.hash_change),
     )
-    assert level == FIRST_LEVEL
 
 
 def test_the_crate_handles_an_active_record_whose_row_is_absent_or_up_to_date():
@@ -135,11 +131,6 @@ def test_an_impossible_record_is_refused(record, words, row):
     records, own = pairs({ID: record}, encode_record), pairs({ID: row}, encode_row)
     with pytest.raises(SnapshotDamagedError, match=words):
         ledger_changes(RESTORED, records, own, complete=False)
-
-
-def test_an_extended_record_raises_the_level():
-    records = pairs({ID: ExtendedRecord(*astuple(VALID), SignIns(5), None)}, encode_record)
-    assert ledger_changes(RESTORED, records, pairs({}), complete=False)[1] == ATTRIBUTION_LEVEL
 
 
 @pytest.mark.parametrize("rules", [FOUNDED, RESTORED])

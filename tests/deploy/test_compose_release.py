@@ -1,12 +1,7 @@
-"""The long trials of the containers: upgrades from the releases 0.1.0 and 0.2.0.
-
-QUORUMVAULT_ROLL_BACK="1 2 3 4 5" rolls back all nodes, not one.
-"""
+"""The long trials of the containers: this release starts on volumes of 0.1.0 and 0.2.0."""
 
 from __future__ import annotations
 
-import asyncio
-import os
 import shutil
 
 import pytest
@@ -21,15 +16,11 @@ from tests.support.deploy.compose_stack import (
     docker,
     kept,
     own_stack,
-    processes,
     vault,
 )
-from tests.support.deploy.customers import crowd
 from tests.support.releases import COMMITS
 
 pytestmark = [pytest.mark.platform, pytest.mark.timeout(7200)]
-
-ROLL_BACK = os.environ.get("QUORUMVAULT_ROLL_BACK", "1")
 
 
 @pytest.fixture
@@ -63,32 +54,16 @@ def up_as_released(stack: Stack, commit: str) -> str:
     return image
 
 
-def seats_on(stack: Stack, image: str) -> list[str]:
-    images = docker("inspect", "--format", "{{.Config.Image}}", *stack.containers).split()
-    return [str(seat) for seat in SEATS if images[seat - 1] == image]
-
-
-async def test_during_an_upgrade_from_0_1_no_call_fails_and_no_guess_counts_twice(stack, tmp_path):
-    def upgrade() -> None:
-        (stack.run_dir / "secrets/pin-2").unlink()
-        assert "recovered pin-2" in stack.must("roll", SEATS=ROLL_BACK)
-        assert set(seats_on(stack, image)).isdisjoint(ROLL_BACK.split())
-        stack.must("roll", SEATS=ROLL_BACK, IMAGE=image)
-        assert len(seats_on(stack, image)) == 5
-        assert "nothing was changed" in stack.refused("finalize", "--dry-run", code=4)
-        assert "still at level 1. 'make finalize'" in stack.must("roll")
-        assert seats_on(stack, image) == []
-        assert "The vault is at level 5" in stack.must("finalize")
-        before = processes(stack)
-        assert "knows only level 1" in stack.refused("roll", IMAGE=image)
-        assert processes(stack) == before
-
-    image = await asyncio.to_thread(up_as_released, stack, COMMITS["0.1.0"])
+def test_a_stack_of_0_1_keeps_its_keys_and_a_pin_that_only_its_node_has(stack):
+    up_as_released(stack, COMMITS["0.1.0"])
     stack.check_out()
-    async with crowd(stack.connection_file, tmp_path) as customers:
-        await asyncio.to_thread(upgrade)
-        await customers.served()
-    await asyncio.to_thread(kept, stack)
+    (stack.run_dir / "secrets/pin-2").unlink()
+    assert "recovered pin-2" in stack.must("stop")
+    stack.must("up")
+    kept(stack)
+    assert "still at level 1. 'make finalize'" in stack.must("roll", SEATS="1")
+    assert "The vault is at level 5" in stack.must("finalize")
+    kept(stack)
 
 
 def test_a_stack_of_0_2_keeps_its_keys_its_lock_and_its_replaced_seat(stack):
@@ -121,10 +96,8 @@ def test_a_stack_of_0_2_keeps_its_keys_its_lock_and_its_replaced_seat(stack):
 
     stack.must("up")
     assert stack.connection == connection
-    stack.must("roll", SEATS="4", IMAGE=image)
     stack.compose("down")
     shutil.rmtree(stack.run_dir / "secrets")
     stack.compose("up", "-d")
-    assert seats_on(stack, image) == ["4"]
     kept(stack)
     assert lock() == 0

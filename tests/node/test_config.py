@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from cluster.membership.cluster_file import at_level, save
+from cluster.membership.cluster_file import save
 from node.config.node_toml import ConfigError, load
 from node.config.public_keys import load_public_key
 from node.config.shared_settings import digests
@@ -209,11 +209,9 @@ def test_a_tenant_key_may_be_der_or_openssh(tmp_path, form):
     assert load_public_key(tmp_path / "key", "EdDSA") == key
 
 
-def test_several_workers_need_a_high_enough_level_and_at_least_one_shard_each(folder):
+def test_several_workers_need_at_least_one_shard_each(folder):
     assert "cannot be checked" in refused(folder, f"workers = {FOUNDING.shards}\n{GOOD}")
-    save(folder / "cluster.json", at_level(FOUNDING, 3))
-    assert "has level 3; use 1 until 'quorumvault cluster finalize'" in refused(folder)
-    save(folder / "cluster.json", at_level(FOUNDING, 4))
+    save(folder / "cluster.json", FOUNDING)
     assert load(folder / "node.toml", {}).workers == FOUNDING.shards
     too_many = {"QUORUMVAULT_WORKERS": str(FOUNDING.shards + 1)}
     assert f"use at most {FOUNDING.shards}" in refused(folder, environment=too_many)
@@ -222,10 +220,7 @@ def test_several_workers_need_a_high_enough_level_and_at_least_one_shard_each(fo
 
 def test_a_sign_in_limit_that_would_not_be_enforced_is_refused(folder):
     limited = GOOD + "guesses_per_sign_in = 3\n"
-    assert "cannot be checked" in refused(folder, limited)
-    save(folder / "cluster.json", at_level(FOUNDING, 2))
-    assert "has level 2; remove the setting until 'quorumvault cluster finalize'" in refused(folder)
-    save(folder / "cluster.json", at_level(FOUNDING, 3))
+    (folder / "node.toml").write_text(limited)
     assert load(folder / "node.toml", {}).tenants[0].limits.guesses_per_sign_in == 3
     unlimited = '[[tenants]]\nname = "demo"\niss = "other"\njwks_url = "https://example.com/"\n'
     assert "give both the same max_auth_age_s" in refused(folder, limited + unlimited)

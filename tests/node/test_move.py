@@ -1,4 +1,4 @@
-"""Stores and stamps of several workers, the move between two numbers of them, and compaction."""
+"""Stores and stamps of several workers, the move between two numbers of them, and rewrites."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 import os
 import shutil
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from types import SimpleNamespace
 
@@ -14,10 +14,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster import regroup, schema
-from cluster.levels import HIGHEST_LEVEL, WORKERS_LEVEL
+from cluster.membership.cluster_file import load
 from cluster.ports import TABLES, Batch
-from cluster.storage import layout, store
-from cluster.storage.scan import has_unsharded_ledger
+from cluster.storage import layout
+from cluster.storage.store import LmdbStore
 from hsm import provisioning, stamps
 from hsm.provisioning import with_token
 from hsm.token import OpenToken
@@ -31,16 +31,19 @@ from node.exits import (
     StartRefused,
 )
 from node.startup import move, wait_for_space
+from node.startup.conversion import needs_conversion
 from quorumvault.admin.doctor import gather, judge
 from quorumvault.admin.doctor.facts import Level
+from quorumvault.cli.exits import Failure
 from tests.support.abilities import mount, needs_root
 from tests.support.node.stopped_node import StoppedNode, put
+from tests.support.system.released_vault import command
 
 pytestmark = pytest.mark.slow
 
 
-def unpacked(root, monkeypatch):
-    made = StoppedNode(root)
+def unpacked(root, monkeypatch, release="0.1.0"):
+    made = StoppedNode(root, release)
     monkeypatch.setenv("SOFTHSM2_CONF", str(made.folder / "softhsm2.conf"))
     return made
 
@@ -57,7 +60,6 @@ def _filled(tmp_path_factory):
 def node(_filled):
     made, filled = _filled
     made.put_back(filled)
-    made._edit_cluster(level=WORKERS_LEVEL)
     made.lines.clear()
     return made
 
@@ -77,15 +79,6 @@ def assert_one_copy(node, workers):
     assert names == {layout.folder(node.data, workers).name}
     assert len(node.worker_stamps()) == (workers if workers > 1 else 0)
     assert json.loads((node.data / "identity.json").read_text())["format"] == min(workers, 2)
-
-
-def test_a_directory_of_a_released_version_opens_unchanged_and_can_be_moved(tmp_path, monkeypatch):
-    node = unpacked(tmp_path, monkeypatch)
-    file = node.data / "store/data.mdb"
-    released, before = file.read_bytes(), node.contents(1)
-    assert file.read_bytes() == released
-    assert node.contents(2) == before
-    assert_one_copy(node, 2)
 
 
 def test_every_row_is_kept_through_any_number_of_workers(node, monkeypatch):
@@ -115,7 +108,7 @@ def crash_images(node, workers, folder, action=StoppedNode.contents):
 
         return call
 
-    writes = {os: ["fsync"], store.LmdbStore: ["commit"], OpenToken: ["create_data", "destroy"]}
+    writes = {os: ["fsync"], LmdbStore: ["commit"], OpenToken: ["create_data", "destroy"]}
     with pytest.MonkeyPatch.context() as patched:
         for owner, names in writes.items():
             for name in names:
@@ -178,8 +171,8 @@ def give_disk(monkeypatch, folder, free):
 
 
 def give_data(monkeypatch, used):
-    real = store.LmdbStore.space
-    monkeypatch.setattr(store.LmdbStore, "space", lambda self: replace(real(self), map_used=used))
+    real = LmdbStore.space
+    monkeypatch.setattr(LmdbStore, "space", lambda self: replace(real(self), map_used=used))
 
 
 @pytest.mark.parametrize(("free", "step"), [(1 << 30, "free space"), (1 << 40, "raise it")])
@@ -204,74 +197,119 @@ def test_a_move_measures_the_disk_that_gets_the_copies(node, monkeypatch, source
     assert f"free in {place}, which has {1 << 30}:" in refusal(node, target, EXIT_CONFIGURATION)
 
 
-@pytest.mark.parametrize(("source", "target"), [(1, 1), (3, 3), (2, 3)])
-def test_the_first_start_after_finalizing_converts_every_store_once(node, source, target):
-    before = node.contents(source)
-    assert node.sharded(source) == [False] * source
-    node.finalize()
-    assert node.sharded(target) == [True] * target
-    node.lines.clear()
-    assert node.contents(target) == before
-    assert not node.lines
-    assert sorted(node.data.rglob("data.mdb")) == layout.data_files(node.data)
-    assert node.contents(4) == before
-
-
-def test_a_release_that_knows_only_level_4_refuses_a_converted_store(node, monkeypatch):
-    """Also before the node's first batch, which would raise the format of any store."""
-    node.finalize()
-    assert node.sharded(1) == [True]
-    node._edit_cluster(level=WORKERS_LEVEL)
-    monkeypatch.setattr("cluster.storage.format.HIGHEST_LEVEL", WORKERS_LEVEL)
-    with pytest.raises(StartRefused, match="has format 7"):
-        node.contents(1)
-
-
-def test_a_crash_at_any_step_of_a_conversion_leaves_one_complete_copy(node, tmp_path):
-    before = node.contents(2)
-    node.finalize()
-    node.lines.clear()
-    seen = set()
-    for image in crash_images(node, 2, tmp_path):
-        node.put_back(image)
-        unsharded = sum(map(has_unsharded_ledger, layout.store_paths(node.data, 2)))
-        seen.add((unsharded, layout.leftover_bytes(node.data) > 0))
-        assert node.contents(2) == before
-        assert node.sharded(2) == [True, True]
-        assert not list(node.data.rglob(layout.CONVERTING))
-    assert seen == {(2, True), (1, False), (1, True), (0, False)}
+@pytest.fixture
+def old_node(tmp_path, monkeypatch):
+    """A node of 0.2.0, with two stores of level 4."""
+    return unpacked(tmp_path / "vault", monkeypatch, "0.2.0")
 
 
 def unconverted(node):
-    """The node starts with its store unchanged; returns the reason."""
-    file = node.data / "store/data.mdb"
-    before = file.read_bytes()
-    node.finalize()
-    assert node.sharded(1) == [False]
-    assert file.read_bytes() == before
-    assert not (file.parent / layout.CONVERTING).exists()
-    return node.lines[-1]
+    return sum(needs_conversion(file.parent) for file in layout.data_files(node.data))
+
+
+def accounts_in(data, state_key):
+    """The records and ledger rows by record id, read without the code of the conversion."""
+    found = {}
+    for file in layout.data_files(data):
+        with closing(LmdbStore.open(file.parent, state_key)) as opened:
+            for table in ("records", "ledger"):
+                rows = opened.items(table, *schema.WHOLE_TABLE)
+                found |= {(table, key[-32:]): value for key, value in rows}
+    return found
+
+
+@pytest.mark.parametrize("action", [StoppedNode.contents, StoppedNode.compact])
+@pytest.mark.parametrize(("release", "workers"), [("0.1.0", 1), ("0.2.0", 2)])
+def test_every_store_is_converted_once_without_finalizing(
+    tmp_path, monkeypatch, release, workers, action
+):
+    node = unpacked(tmp_path / "vault", monkeypatch, release)
+    released, file = node.save(tmp_path / "released"), (node.folder / "cluster.json").read_bytes()
+    assert unconverted(node) == workers
+    action(node, workers)
+    node.lines.clear()
+    with node.opened(workers) as opened:
+        state_key = opened[0].hsm.state_key
+        # Before the node's first batch, so that a release without level 5 refuses the store.
+        assert {each.store.level for each in opened} == {5}
+    assert (unconverted(node), node.lines) == (0, [])
+    before = accounts_in(released / "data", state_key)
+    assert {table for table, _ in before} == {"records", "ledger"}
+    assert accounts_in(node.data, state_key) == before
+    assert sorted(node.data.rglob("data.mdb")) == layout.data_files(node.data)
+    assert (node.folder / "cluster.json").read_bytes() == file
+
+
+def test_a_move_converts_the_stores_too(old_node, tmp_path):
+    released, converted = old_node.save(tmp_path / "released"), old_node.contents(2)
+    old_node.put_back(released)
+    assert old_node.contents(1) == converted
+    assert_one_copy(old_node, 1)
+
+
+def test_a_worker_never_runs_on_a_store_that_is_not_converted(old_node, monkeypatch):
+    monkeypatch.setattr(move, "needs_conversion", lambda _: False)
+    with pytest.raises(StartRefused, match="is not converted"):
+        old_node.contents(2)
+
+
+def test_a_crash_at_any_step_of_a_conversion_leaves_one_complete_copy(old_node, tmp_path):
+    node, seen = old_node, set()
+    images = crash_images(node, 2, tmp_path)
+    converted = node.contents(2)
+    for image in images:
+        node.put_back(image)
+        seen.add((unconverted(node), layout.leftover_bytes(node.data) > 0))
+        assert node.contents(2) == converted
+        assert not list(node.data.rglob(layout.CONVERTING))
+    assert seen == {(2, True), (1, False), (1, True), (0, False)}
 
 
 @pytest.mark.parametrize(
     ("free", "words"),
     [(1 << 30, "needs 172134236161 bytes free in"), (1 << 40, "a store of 171798691840 bytes")],
 )
-def test_a_conversion_without_room_does_not_begin(node, monkeypatch, free, words):
-    give_data(monkeypatch, 1 << 37)
-    give_disk(monkeypatch, node.data / "store", free)
-    monkeypatch.delattr(move.ShardMover, "_copy")
-    assert words in unconverted(node)
+def test_a_conversion_without_room_changes_no_store(old_node, monkeypatch, free, words):
+    """Only the second store lacks the room."""
+    real = LmdbStore.space
+
+    def space(self):
+        return replace(real(self), map_used=1 << 37) if self._path.name == "1" else real(self)
+
+    monkeypatch.setattr(LmdbStore, "space", space)
+    for path in layout.store_paths(old_node.data, 2):
+        give_disk(monkeypatch, path, free)
+    assert words in refusal(old_node, 2, EXIT_CONFIGURATION)
 
 
-def test_a_converted_copy_that_lacks_rows_never_becomes_active(node, monkeypatch):
+def test_doctor_and_validate_check_the_room_for_a_conversion(old_node, monkeypatch):
+    """`site apply` and `make roll` run this validation before they stop the node."""
+    old_node.configure(2)
+    config, shards = node_toml.load(old_node.config), load(old_node.folder / "cluster.json").shards
+    validate = "config", "validate", "--config", old_node.config, "--strict", "--offline"
+    monkeypatch.setattr("node.config.preflight.mismatches", lambda *_: ())  # The ports are others.
+    assert judge.move(gather.move(config, shards)).level is Level.OK
+    command(*validate)
+    with monkeypatch.context() as patched:
+        give_disk(patched, old_node.data / "store-2/1", 1000)
+        assert judge.move(gather.move(config, shards)).level is Level.FAIL
+        with pytest.raises(Failure, match=r"the conversion needs \d+ bytes free in"):
+            command(*validate)
+    old_node.start(2)
+    assert gather.move(config, shards) is None
+
+
+def test_a_converted_copy_that_lacks_rows_never_becomes_active(old_node, monkeypatch):
     def lossy(*args):
         for index, batch in regroup.regroup(*args):
-            batch.ops.remove(next(op for op in batch.ops if op[1] == "ledger"))
+            batch.ops[:] = [op for op in batch.ops if op[1] != "ledger"]
             yield index, batch
 
     monkeypatch.setattr(move, "regroup", lossy)
-    assert "rows do not match" in unconverted(node)
+    line = refusal(old_node, 2, EXIT_UNEXPECTED)
+    assert "rows do not match" in line
+    assert "member replace" not in line
+    assert not list(old_node.data.rglob(layout.CONVERTING))
 
 
 DELETED = b"a deleted registration"
@@ -293,11 +331,8 @@ def files_with(node, data):
     return [file for file in node.data.rglob("*") if file.is_file() and data in file.read_bytes()]
 
 
-@pytest.mark.parametrize("finalized", [False, True])
 @pytest.mark.parametrize("workers", [1, 3])
-def test_a_compaction_removes_deleted_bytes_and_keeps_all_rows_and_stamps(node, workers, finalized):
-    if finalized:
-        node.finalize()
+def test_a_compaction_removes_deleted_bytes_and_keeps_all_rows_and_stamps(node, workers):
     node.start(workers)
     leave_deleted_rows(node, workers)
     before = node.contents(workers), with_token(node.token, move.read_stamps)
@@ -305,7 +340,6 @@ def test_a_compaction_removes_deleted_bytes_and_keeps_all_rows_and_stamps(node, 
     assert files_with(node, DELETED) == []
     assert done.bytes_after < done.bytes_before / 2
     assert (node.contents(workers), with_token(node.token, move.read_stamps)) == before
-    assert node.sharded(workers) == [finalized] * workers
 
 
 def test_a_compaction_cuts_only_the_applied_entries_from_the_log(tmp_path, monkeypatch):
@@ -492,16 +526,6 @@ def test_a_compaction_removes_the_bytes_of_pruned_audit_lines(node):
     assert files_with(node, DELETED) == []
     with node.opened(1) as (only,):
         assert only.trail.read(0, len(kept)) == kept
-
-
-def test_the_doctor_warns_until_the_stores_are_converted(node):
-    node.configure(1)
-    config = node_toml.load(node.config)
-    assert gather.conversion(config, WORKERS_LEVEL) is None
-    assert judge.move(gather.conversion(config, HIGHEST_LEVEL)).level is Level.WARN
-    node.finalize()
-    node.start(1)
-    assert gather.conversion(config, HIGHEST_LEVEL) is None
 
 
 def test_systemd_waits_longer_for_a_larger_store(node, monkeypatch):

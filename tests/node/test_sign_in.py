@@ -122,16 +122,6 @@ async def test_a_wrong_auth_time_invalidates_a_token_only_if_limits_use_it(vault
         assert with_claim(vault, SignInLimits(), value).caller.auth_time is None
 
 
-async def test_below_level_3_no_new_command_is_proposed_and_no_limit_is_ignored(vault, phone):
-    vault.nodes[1].host.level = lambda: 2
-    await phone.register()
-    await refused(signed_in(vault, AGE, 700).recover())
-    await refused(signed_in(vault, GUESSES, 0).recover(), "internal")
-    assert await signed_in(vault, AGE, 0).recover() == KEY
-    await phone.delete(2)
-    assert not any(isinstance(command, Attributed) for command, _ in vault.log.sent)
-
-
 async def test_an_old_sign_in_can_repeat_its_attempt_at_a_node_that_lags(vault, phone):
     await phone.register()
     lagging = vault.nodes[5].host

@@ -1,4 +1,4 @@
-"""What each release wrote still opens; also after `cluster finalize` and the conversion."""
+"""What each release wrote still opens, and a vault rolls from the latest release and back."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ import json
 import shutil
 import signal
 import ssl
+import subprocess
 import tempfile
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -27,13 +29,13 @@ from node.config.running import read_config
 from node.monitoring.metrics import Metrics
 from node.vault_backup.calls import Newest, Stored
 from node.vault_backup.last_stored import LastStored
-from quorumvault import Locked, NotRegistered, Tampered, Vault, VaultError, WrongPassword
+from quorumvault import Locked, NotRegistered, Tampered, Vault, WrongPassword
 from quorumvault.cli.exits import Exit, Failure
-from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode
+from quorumvault.local.cluster import ProcessCluster, ProcessNode
 from quorumvault.local.cluster import run as run_program
+from tests.support.deploy import customers
 from tests.support.deploy.customers import crowd
 from tests.support.life.operations import vault_of_release
-from tests.support.long_tests import releases_since
 from tests.support.releases import COMMITS, LATEST, since
 from tests.support.system.released_vault import (
     PROGRAM,
@@ -43,7 +45,6 @@ from tests.support.system.released_vault import (
     killed_at,
     released_vault,
 )
-from tests.support.waiting import wait_until
 from tools.bench.builds import CHECKOUT, Build
 
 pytestmark = pytest.mark.system
@@ -109,40 +110,28 @@ async def finalize(vault: ReleasedVault) -> dict:
     return json.loads(await asyncio.to_thread(command, *words))
 
 
-async def restart(vault: ReleasedVault) -> None:
-    """The first start after finalizing converts the stores."""
-    await vault.kill(*vault.nodes)
-    await vault.start()
-    assert [node.sharded() for node in vault.nodes.values()] == [{True}] * 5
-
-
 async def test_the_released_vault_serves_before_and_after_a_finalize_with_crashes(tmp_path: Path):
     accounts = copy.deepcopy(FACTS["accounts"])
     async with released_vault(tmp_path / "vault") as vault:
         nodes = vault.nodes
-        released_file = nodes[3].cluster_file.read_bytes()
-        for number, step in enumerate(("written", "renamed", "stored"), start=1):
+        for number, step in enumerate(("written", "renamed"), start=1):
             nodes[number].program = killed_at(step)
         await vault.start()
+        assert all(node.converted() for node in nodes.values())
         await check_facts(vault.root, accounts, stage=1)
-        assert {node.stored() for node in nodes.values()} == {(1, 3)}
+        assert {node.stored() for node in nodes.values()} == {(1, 7)}
 
         with pytest.raises(Failure, match="not confirmed by nodes 1, 2") as failed:
             await finalize(vault)
         assert failed.value.exit_code == Exit.DEGRADED
-        for number, left in {1: (1, 3), 2: (5, 3), 3: (5, 7)}.items():
+        for number, left in {1: (1, 7), 2: (5, 7)}.items():
             assert await nodes[number].process.wait() == -signal.SIGKILL
             assert nodes[number].stored() == left
             nodes[number].program = PROGRAM
 
-        # As if the log had brought the level to its store before the file came.
-        nodes[3].cluster_file.write_bytes(released_file)
-        await vault.start([1, 2, 3])
-        assert (await finalize(vault))["changed"] == [1, 3]
-        wait_until(lambda: {node.stored() for node in nodes.values()} == {(5, 7)}, "all finalized")
-        # Node 1 has started without the file, and nodes 4 and 6 have not started since.
-        assert [node.sharded() for node in nodes.values()] == [{n == 2} for n in nodes]
-        await restart(vault)
+        await vault.start([1, 2])
+        assert (await finalize(vault))["changed"] == [1]
+        assert {node.stored() for node in nodes.values()} == {(5, 7)}
         await check_facts(vault.root, accounts, stage=2)
 
 
@@ -233,11 +222,8 @@ async def test_worker_stores_audit_trails_and_backups_of_the_second_release_open
         await vault.start()
         assert [len(node.pids) for node in vault.nodes.values()] == [2, 1, 2, 1, 1]
         await asyncio.to_thread(check_accounts, vault.root, facts["accounts"], stage=2)
-        assert [node.sharded() for node in vault.nodes.values()] == [{False}] * 5
-        assert vault.nodes[2].stored() == (4, 6)
-        await finalize(vault)
-        await restart(vault)
-        await asyncio.to_thread(check_accounts, vault.root, facts["accounts"], stage=3)
+        assert all(node.converted() for node in vault.nodes.values())
+        assert vault.nodes[2].stored() == (4, 7)
         await asyncio.to_thread(check_devices, vault.root, facts["devices"])
         await asyncio.to_thread(check_trails, vault.root)
     await check_vault_backups(vault)
@@ -269,80 +255,50 @@ async def test_worker_stores_audit_trails_and_backups_of_a_later_release_open(tm
     await check_vault_backups(vault)
 
 
-@pytest.mark.gate
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("release", releases_since("0.4.0"))
-async def test_a_release_serves_beside_this_one_and_takes_its_data_back(tmp_path, release):
-    accounts = facts_of(release)["accounts"]
-    old, new = Build.of(COMMITS[release], tmp_path / "source"), Build(source=CHECKOUT)
-    async with released_vault(tmp_path / "vault", release) as vault:
-        for stage, upgraded in enumerate(([1, 3], list(vault.nodes), []), start=2):
-            await vault.kill(*vault.nodes)
-            for number, node in vault.nodes.items():
-                use_build(node, new if number in upgraded else old)
-            await vault.start()
-            await asyncio.to_thread(check_accounts, vault.root, accounts, stage)
-            await asyncio.to_thread(register, vault.root, f"newcomer-{stage}")
-            await asyncio.to_thread(check_backups_continue, vault.root)
+@asynccontextmanager
+async def crowd_of(build: Build, connection: Path, folder: Path):
+    """Like `crowd`, in a process with the SDK of `build`. It yields their `served`."""
+    argv = build.python, customers.__file__, connection, folder, "4"
+    process = await asyncio.create_subprocess_exec(
+        *argv, env=build.environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
 
+    async def served() -> None:
+        process.stdin.write(b"\n")
+        assert (await process.stdout.readline()).startswith(bytes(build.source))
 
-def register_through(root: Path, nodes: tuple[int, ...], name: str) -> None:
-    """Register a first key at these three nodes, and recover it at any."""
-    content = json.loads((root / "connection.json").read_text())
-    content["endpoints"] = [each for each in content["endpoints"] if each["seat"] in nodes]
-    (file := root / "three.json").write_text(json.dumps(content))
-    with Vault.from_connection(file, name, state_file=None, hazmat_identity_ksf=True) as phone:
-        key = phone.register(PASSWORD).backup_key
-    with client(root, name) as phone:
-        assert phone.recover(PASSWORD) == key
+    try:
+        yield served
+    finally:
+        process.stdin.close()
+        await process.wait()
+    assert process.returncode == 0
 
 
 @pytest.mark.gate
 @pytest.mark.timeout(1800)
-async def test_a_first_key_takes_one_step_only_at_three_new_nodes(tmp_path, caplog):
-    """Nodes 1 and 3 have two workers each."""
-    old, new = Build.of(COMMITS["0.4.0"], tmp_path / "source"), Build(source=CHECKOUT)
-    caplog.set_level("INFO", "quorumvault")
-    async with released_vault(tmp_path / "vault", "0.4.0") as vault:
-        for number, node in vault.nodes.items():
-            use_build(node, new if number <= 3 else old)
-        await vault.start()
-        for number, nodes in enumerate([(3, 4, 5), (1, 2, 4), *[(1, 2, 3)] * 6]):
-            caplog.clear()
-            await asyncio.to_thread(register_through, vault.root, nodes, f"newcomer-{number}")
-            assert ("/activation" in caplog.text) == (4 in nodes)
+@pytest.mark.parametrize("data", [LATEST, "0.1.0"])
+async def test_a_rolling_upgrade_and_its_rollback_fail_no_call_and_keep_every_count(tmp_path, data):
+    """Customers with the SDKs of both releases check the key or the count in every answer.
 
-
-@pytest.mark.gate
-@pytest.mark.timeout(1800)
-async def test_a_rolling_upgrade_and_its_rollback_fail_no_call_and_keep_every_count(tmp_path):
-    """Each customer checks the key or the number of guesses in every answer."""
+    The vault of 0.1.0 was never finalized, so each node converts its store on the way.
+    """
     old, new = Build.of(COMMITS[LATEST], tmp_path / "source"), Build(source=CHECKOUT)
-    async with released_vault(tmp_path / "vault", LATEST) as vault:
+    async with released_vault(tmp_path / "vault", data) as vault:
         await run_build(vault, old, list(vault.nodes))
-        async with crowd(vault.connection_file, tmp_path, count=8) as customers:
+        async with (
+            crowd(vault.connection_file, tmp_path) as new_sdks,
+            crowd_of(old, vault.connection_file, tmp_path) as old_sdks_served,
+        ):
+            await old_sdks_served()
             for build in (new, old):
                 for number, node in vault.nodes.items():
                     await vault.terminate(number)
                     use_build(node, build)
                     await vault.start([number])
-                    await customers.served()
-        await asyncio.to_thread(check_accounts, vault.root, facts_of(LATEST)["accounts"], stage=2)
-
-
-@pytest.mark.platform
-@pytest.mark.timeout(1800)
-async def test_the_second_release_takes_its_data_back_until_the_vault_is_finalized(tmp_path: Path):
-    accounts = facts_of("0.2.0")["accounts"]
-    former = Build.of(COMMITS["0.2.0"], tmp_path / "source")
-    async with released_vault(tmp_path / "vault", "0.2.0") as vault:
-        for stage, build in enumerate((Build(source=CHECKOUT), former), start=2):
-            await run_build(vault, build, list(vault.nodes))
-            await asyncio.to_thread(check_accounts, vault.root, accounts, stage)
-        await run_build(vault, Build(source=CHECKOUT), list(vault.nodes))
-        await finalize(vault)
-        with pytest.raises(ClusterError, match="knows levels up to 4"):
-            await run_build(vault, former, [1])
+                    await asyncio.gather(new_sdks.served(), old_sdks_served())
+        assert all(node.converted() for node in vault.nodes.values())
+        await asyncio.to_thread(check_accounts, vault.root, facts_of(data)["accounts"], stage=2)
 
 
 async def keys_from_doctor(vault: ProcessCluster, *options: str) -> list[str]:
@@ -401,26 +357,16 @@ async def check_keys_survived(vault: ProcessCluster, keys: list[str], account: s
 
 @pytest.mark.platform
 @pytest.mark.timeout(1800)
-async def test_the_third_release_takes_its_data_back_and_then_gets_signing_keys(tmp_path: Path):
-    accounts = facts_of("0.3.0")["accounts"]
-    former = Build.of(COMMITS["0.3.0"], tmp_path / "source")
+async def test_a_vault_of_the_third_release_gets_signing_keys(tmp_path: Path):
     async with vault_of_release(tmp_path / "vault", "0.3.0") as operator:
         vault, root, storage = operator.cluster, operator.cluster.root, tmp_path / "backups"
-        for stage, build in enumerate((Build(source=CHECKOUT), former), start=2):
-            await run_build(vault, build, list(vault.nodes))
-            await asyncio.to_thread(check_accounts, root, accounts, stage)
+        await run_build(vault, Build(source=CHECKOUT), list(vault.nodes))
         assert vault.connection()["signing_keys"] is None
         await asyncio.to_thread(register, root, "without-keys")
 
         await vault.kill(*vault.nodes)
-        for node in vault.nodes.values():
-            node.environment["PYTHONPATH"] = str(CHECKOUT)
         keys = await keys_from_doctor(vault)
         put_keys(vault, keys)
-        await run_build(vault, former, list(vault.nodes))
-        with pytest.raises(VaultError, match="upgrade"):
-            await asyncio.to_thread(register, root, "too-early")
-
         await run_build(vault, Build(source=CHECKOUT), list(vault.nodes))
         await asyncio.to_thread(register, root, "upgraded")
         await check_backup_profiles(vault, keys)

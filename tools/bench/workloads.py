@@ -83,7 +83,7 @@ def _turn(world: World, accounts: Sequence[Account]) -> Callable[[], None]:
 def main() -> None:
     """Print the name and process id of each workload."""
     gc.disable()  # a collection would fall into one workload or another by chance
-    members = SimMembers.founded(5, SHARDS, limit=10, grace_s=120).finalized()
+    members = SimMembers.founded(5, SHARDS, limit=10, grace_s=120)
     world = World(shards=SHARDS, delay_ms=(5, 5), members=members).start()
     accounts = [Account(str(shard), shard, SHARDS).enrol(world, 1) for shard in range(ACCOUNTS)]
     world.run(0.2)

@@ -115,7 +115,7 @@ class CheckedModel(Model):
         rules, real = self._real_rules(epoch), real_record(record) if record else None
         file = _file(records.encode_record(real) if real else None)
         try:
-            changes, _ = contents.ledger_changes(rules, file, _ledger_file(row), complete=complete)
+            changes = contents.ledger_changes(rules, file, _ledger_file(row), complete=complete)
         except SnapshotDamagedError as error:
             if not record or (epoch_of(record.era) == epoch and _ids_match(record)):
                 raise _DiffersError(f"the product refuses the snapshot: {error}") from error

@@ -115,7 +115,7 @@ def _examine_account_names(config: NodeConfig) -> list[Finding]:
 def _examine_disk(config: NodeConfig, cluster: ClusterFile) -> list[Finding]:
     try:
         disk = gather.disk(config.data_dir, config.store.map_bytes)
-        move = gather.move(config, cluster.shards) or gather.conversion(config, cluster.level)
+        move = gather.move(config, cluster.shards)
     except OSError as error:
         step = "mount the disk of data_dir"
         return [judge.fail("disk space", f"{config.data_dir}: {error.strerror}", step)]

@@ -21,14 +21,13 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from cluster.levels import SHARDED_LEDGER_LEVEL
 from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME, DataDirError
 from cluster.storage.disk_space import Space
 from cluster.storage.layout import data_files, layouts
-from cluster.storage.scan import has_unsharded_ledger
 from cluster.transport.listening import bind
 from node.hardening import open_files
 from node.startup.checks import LMDB_LOCK_FILE, SECRET_FILES, named_files, nearest_existing
+from node.startup.conversion import needs_conversion
 from node.startup.move import check_room, check_room_to_convert
 from quorumvault._constants import VERSION
 from quorumvault.admin.doctor.facts import (
@@ -151,9 +150,9 @@ def disk(path: Path, map_bytes: int) -> DiskFacts:
 
 
 def move(config: NodeConfig, shards: int) -> MoveFacts | None:
-    """If the number of workers was changed, describe how the next start will move the shards.
+    """Describe how the next start will move the shards or convert the stores, if it will.
 
-    The space that the move needs is estimated from the sizes of the stores' files, because only an
+    The space that this needs is estimated from the sizes of the stores' files, because only an
     open store knows how many of its pages are in use.
 
     Raises:
@@ -165,27 +164,21 @@ def move(config: NodeConfig, shards: int) -> MoveFacts | None:
         used = sum(file.stat().st_size for stores in found.values() for file in stores)
     except OSError:  # the check of the data directory reports this error
         return None
-    if len(found) != 1 or config.workers in found:
+    if len(found) != 1:
         return None
-    (source,) = found
+    ((source, files),) = found.items()
+    unconverted = [file for file in files if needs_conversion(file.parent)]
+    if source == config.workers and not unconverted:
+        return None
     try:
-        check_room(config, shards, source, used)
+        if source != config.workers:
+            check_room(config, shards, source, used)
+        else:
+            for file in unconverted:
+                check_room_to_convert(config, file.parent, file.stat().st_size)
     except DataDirError as error:
         return MoveFacts(source, config.workers, str(error))
     return MoveFacts(source, config.workers)
-
-
-def conversion(config: NodeConfig, level: int) -> MoveFacts | None:
-    """If the next start will convert stores to a sharded ledger, describe that like a `move`."""
-    files = [file for file in data_files(config.data_dir) if has_unsharded_ledger(file.parent)]
-    if level < SHARDED_LEDGER_LEVEL or not files:
-        return None
-    try:
-        for file in files:
-            check_room_to_convert(config, file.parent, file.stat().st_size)
-    except DataDirError as error:
-        return MoveFacts(config.workers, config.workers, str(error))
-    return MoveFacts(config.workers, config.workers)
 
 
 def _file_system(place: Path) -> str:

@@ -174,14 +174,13 @@ def disk(facts: DiskFacts) -> list[Finding]:
 
 
 def move(facts: MoveFacts) -> Finding:
-    """Check that the disk has room to move the shards to the new number of workers."""
-    converts = facts.source == facts.target
+    """Check that the disk has room to move the shards, or to convert the stores."""
     if facts.refusal:
         found, _, step = facts.refusal.rpartition(": ")
         found += " (estimated from the sizes of the stores' files)"
-        return (warn if converts else fail)("move", found, step)
-    if converts:
-        return warn("move", "a store is not converted to the newest format yet", "restart the node")
+        return fail("move", found, step)
+    if facts.source == facts.target:
+        return ok("move", "the next start converts the stores to the newest format")
     return ok("move", f"the next start moves from workers = {facts.source} to {facts.target}")
 
 

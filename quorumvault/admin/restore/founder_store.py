@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from cluster import schema, state_hash
-from cluster.levels import SHARDED_LEDGER_LEVEL
 from cluster.next_step import replace_node
 from cluster.ports import Batch
 from cluster.raft.boot import BootRefused, boot, own_stamp
@@ -115,8 +114,7 @@ def restored_batches(config: ClusterConfig, source: RestoreSource) -> Iterator[B
         config.founders, index=config.rules.first_era + schema.FIRST_INDEX
     )
     last, rows, rows_hash = Batch(), 0, state_hash.EMPTY_HASH
-    if sharded := config.level >= SHARDED_LEDGER_LEVEL:  # not if 0.2.0 prepared the restore
-        last.put("meta", schema.META_SHARDED_LEDGER, b"")
+    last.put("meta", schema.META_SHARDED_LEDGER, b"")
     for shard in config.worker.shards:
         count, state, prefix = 0, state_hash.EMPTY_HASH, schema.record_prefix(shard, first.slot)
         for records, ledger_rows in restored_pieces(config, source, shard):
@@ -126,7 +124,7 @@ def restored_batches(config: ClusterConfig, source: RestoreSource) -> Iterator[B
             # Packed rows in ascending order are appended, which fills the pages of the store.
             batch = Batch()
             batch.put_packed("records", prefix, records.packed())
-            batch.put_packed("ledger", prefix if sharded else b"", ledger_rows.packed())
+            batch.put_packed("ledger", prefix, ledger_rows.packed())
             yield batch
         group = replace(
             first,

@@ -91,7 +91,7 @@ def cluster_file(
             return before
     epoch = _free_epoch(repository, before)
     restore = pinned(epoch, secrets.token_hex(16))
-    # A backup made during a finalize may have records of a higher level than its cluster file
+    # A backup may have records of a higher level than its cluster file
     # states, so a restored vault always has the highest level (docs/spec/versions.md, Finalizing).
     after = replace(at_level(before, HIGHEST_LEVEL), nodes=nodes, restore=restore)
     if len(data := encode(after)) > MAX_FILE_BYTES:

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from cluster.membership.cluster_file import NAME, NAME_RULE, encode
 from node.config.files import ConfigError
-from node.config.tenants import TenantTable, check_level, resolve_tenants
+from node.config.tenants import TenantTable, resolve_tenants
 from quorumvault.admin import connection_file
 from quorumvault.admin.certs import key_pair
 from quorumvault.admin.create import issue_for_operator, write_pair, write_private
@@ -255,7 +255,7 @@ def _tables(directory: Path) -> list[Table]:
                 f"{setting} to NAME.pem; use {NAME_RULE}"
             )
     try:
-        check_level(path, resolve_tenants(path, parsed), directory / "cluster.json")
+        resolve_tenants(path, parsed)
     except ConfigError as error:
         raise InvalidInputError(str(error)) from None
     return tables

@@ -7,7 +7,6 @@ import shutil
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from cluster.levels import WORKERS_LEVEL
 from cluster.membership.cluster_file import ClusterFileError, load
 from quorumvault.admin import connection_file
 from quorumvault.admin.certs import key_pair
@@ -109,12 +108,6 @@ async def reopen(root: Path, wishes: Wishes) -> ProcessCluster:
                 Exit.CONFLICT,
             )
     workers = wishes.worker_counts(file.shards)
-    if max(workers, default=1) > 1 and file.level < WORKERS_LEVEL:
-        raise Failure(
-            f"--workers needs level {WORKERS_LEVEL}, and the vault in {root} has {file.level}: "
-            "start it without the option, and run 'quorumvault cluster finalize'",
-            Exit.CONFLICT,
-        )
     with failing({reopening.FolderConflictError: Exit.CONFLICT}):
         cluster = await reopening.reopen(
             root, file, wan=wishes.wan, witness=wishes.witness, say=_say

@@ -3,6 +3,8 @@
 Each has one account and knows what every answer must say: a wrong password costs exactly one guess
 of those that are left since the last right one, and the right password brings the same key. So a
 guess that is charged twice, or a call that fails, is seen at once.
+
+As a program, this file runs with the SDK of any build, so it imports only released names.
 """
 
 from __future__ import annotations
@@ -10,9 +12,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import sys
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
+import quorumvault
 from quorumvault import AsyncVault, WrongPassword
 
 LIMIT = 10
@@ -118,3 +122,15 @@ async def crowd(connection: Path, folder: Path, count: int = 4) -> AsyncIterator
             finally:
                 done.set()
     assert [each for customer in customers for each in customer.broken] == []
+
+
+async def main(connection: str, folder: str, count: str) -> None:
+    """Answer each line of the input with the SDK's path, once all customers were served again."""
+    async with crowd(Path(connection), Path(folder), int(count)) as customers:
+        while await asyncio.to_thread(sys.stdin.readline):
+            await customers.served()
+            os.write(1, f"{quorumvault.__file__}\n".encode())
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))

@@ -25,8 +25,6 @@ from chaos.process import replacement, restore
 from chaos.verdict import SIGNS
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import at_level, load, save
-from cluster.storage.layout import data_files
-from cluster.storage.scan import has_unsharded_ledger
 from cluster.vault_backup.document import time_of
 from quorumvault.admin.client import AdminClient
 from quorumvault.cli.exits import Exit
@@ -279,7 +277,7 @@ class Operator:
         await self.start([step.away])
 
     async def finalize(self, step: Step, users: Users) -> None:
-        """Finalize the vault. Then restart one node, and check that it has converted its stores."""
+        """Finalize the vault, and then restart one node."""
         words = "cluster", "finalize", "--cluster", self.directory
         await asyncio.gather(self.command(*words, killed_at=step.killed_at), users())
         self.cluster.cluster_file = load(self.directory / "cluster.json")
@@ -287,8 +285,6 @@ class Operator:
         await self.kill([step.seat])
         await self.start([step.seat], step.killed_at)
         await self.until_ready([step.seat])
-        stores = data_files(self.node(step.seat).data_dir)
-        assert {has_unsharded_ledger(file.parent) for file in stores} == {False}
 
     async def rotate(self, step: Step, users: Users) -> None:
         """Do the next step of a CA rotation. The nodes read the operator's directory directly."""

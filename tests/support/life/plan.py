@@ -128,7 +128,7 @@ class Plan:
 def draw(seed: int, length: int) -> Plan:
     """Draw a plan. With the same seed, a shorter plan is the beginning of a longer one."""
     start = STARTS[seed % len(STARTS)]
-    steps, rng = _steps(random.Random(seed), start), random.Random(f"{seed}/restores")
+    steps, rng = _steps(random.Random(seed)), random.Random(f"{seed}/restores")
     return Plan(start, tuple(_with_options(rng, each) for each in itertools.islice(steps, length)))
 
 
@@ -140,22 +140,20 @@ def _with_options(rng: random.Random, step: Step) -> Step:
     return replace(step, revives=rng.random() < 0.25, first_try=first_try)
 
 
-def _steps(rng: random.Random, start: str) -> Iterator[Step]:
-    succeeded, allows_workers = False, start != "0.1.0"
+def _steps(rng: random.Random) -> Iterator[Step]:
+    succeeded = False
     for drawn in _kinds(rng):
         kind = "replace" if drawn == "succeed" and succeeded else drawn
         vaults = _vaults(rng, kind, succeeded)
         succeeded |= kind == "succeed"
-        allows_workers |= kind in {"finalize", "restore"} and 0 in vaults
         seat, away = rng.sample(SEATS, 2)
-        has_workers = kind in WITH_NEW_WORKERS and (allows_workers or vaults == (1,))
         saved = rng.choice(["nothing", "lists", "lists", "survivors"]) if kind == "restore" else ""
         yield Step(
-            kind="crash" if kind == "workers" and not has_workers else kind,
+            kind=kind,
             vaults=vaults,
             seat=seat,
             away=rng.choice([away, None]) if kind in WITH_A_NODE_AWAY else None,
-            workers=rng.randint(1, 3) if has_workers else None,
+            workers=rng.randint(1, 3) if kind in WITH_NEW_WORKERS else None,
             killed_at=rng.choice([rng.randint(1, 4), rng.randint(1, LAST_SYNC), None]),
             saved=saved,
             older=saved in {"nothing", "lists"} and rng.choice([True, False, False]),

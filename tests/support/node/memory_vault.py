@@ -35,7 +35,6 @@ from cluster.api import (
 )
 from cluster.host.late_copies import LateCopies
 from cluster.host.status import GroupReport, HostStatus, PeerReport
-from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import ClusterFile, NodeEntry
 from cluster.state_machine import ledger
 from cluster.state_machine.commands import Barrier, BarrierOutcome, unwrapped
@@ -150,7 +149,6 @@ class MemoryHost:
         self.vault = vault
         self.node_id = NodeId(node_id)
         self.rules = Rules(CLUSTER_ID, LIMIT)
-        self.level = lambda: HIGHEST_LEVEL
         self.applied = 0
         self.records = {}
         self.rows = {}

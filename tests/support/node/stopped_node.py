@@ -9,13 +9,13 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 from msgspec.structs import replace
 from pkcs11.constants import Attribute
 
 from cluster import schema, state_hash
-from cluster.levels import HIGHEST_LEVEL, WORKERS_LEVEL
 from cluster.membership import cluster_file
 from cluster.ports import TABLES, Batch
 from cluster.raft.hsm_stamp import decode_stamp, enrolment
@@ -38,14 +38,13 @@ STATE = ("data", "tokens")
 
 
 class StoppedNode:
-    def __init__(self, root: Path) -> None:
-        _unpack(root, 20_000)
+    def __init__(self, root: Path, release: str = "0.1.0") -> None:
+        _unpack(root, 20_000, release)
         _renew(root / "cluster")
         self.folder = root / "node-1"
         self.config, self.data = self.folder / "node.toml", self.folder / "data"
-        self._edit_cluster(level=WORKERS_LEVEL)
         ports = iter(free_ports(4))
-        text = self.config.read_text()
+        text = re.sub(r"^workers = .*\n", "", self.config.read_text())
         self._toml = re.sub(r"(?<=127\.0\.0\.1:)\d+", lambda _: str(next(ports)), text)
         self.token = hsm_settings(node_toml.load(self.config))
         self.lines: list[str] = []
@@ -53,9 +52,6 @@ class StoppedNode:
     def _edit_cluster(self, **changes: int) -> None:
         file = self.folder / "cluster.json"
         file.write_text(json.dumps(json.loads(file.read_text()) | changes))
-
-    def finalize(self) -> None:
-        self._edit_cluster(level=HIGHEST_LEVEL)
 
     def enrol_again(self) -> None:
         with self.opened(1) as (only,):
@@ -72,10 +68,9 @@ class StoppedNode:
         for key in ids:
             by_shard[shard_of(key, shards)].append(key)
 
-        def add(table: str, prefix: bytes, keys: list[bytes]) -> bytes:
+        def hashed(table: str, keys: list[bytes]) -> bytes:
             state = state_hash.EMPTY_HASH
             for key in keys:
-                batch.put(table, prefix + key, sample[table])
                 state = state_hash.add(state, key, sample[table])
             return state_hash.encode_hash(state)
 
@@ -84,22 +79,21 @@ class StoppedNode:
             life, limit = only.cluster.life_id.bytes, only.cluster.limit
             rows = [
                 ("meta", schema.META_IDENTITY, schema.StoreIdentity(life, 1, shards, limit, 0)),
-                (
-                    "meta",
-                    schema.META_LEDGER,
-                    schema.LedgerTotals(accounts, add("ledger", b"", ids)),
-                ),
+                ("meta", schema.META_LEDGER, schema.LedgerTotals(accounts, hashed("ledger", ids))),
                 ("marks", schema.marks_key(2), schema.MarkRow(7, bytes(16), marks)),
             ]
             for shard, group in enumerate(only.state.groups):
                 own, slot = by_shard[shard], shard % 2
-                state = add("records", schema.record_prefix(shard, slot), own)
+                for table, key in product(("records", "ledger"), own):
+                    batch.put(table, schema.record_prefix(shard, slot) + key, sample[table])
+                state = hashed("records", own)
                 row = replace(group.row, term=2 + shard, slot=slot, records=len(own), hash=state)
                 rows.append(("group", schema.group_key(shard), row))
                 rows.append(("meta", schema.outbox_key(shard, 9), Gap(shard, 9, 0, 1)))
                 batch.put("log", schema.log_key(shard, 2), sample["log"])
             for table, key, row in rows:
                 batch.put(table, key, schema.encode_row(row))
+            batch.put("meta", schema.META_SHARDED_LEDGER, b"")
             batch.put("meta", schema.META_AUDIT_HEAD, b'{"seq":1}')
             only.store.commit(batch)
         self.start(1)
@@ -129,18 +123,13 @@ class StoppedNode:
             yield [open_worker(claimed, 0, incarnation, heads.copy), *others]
 
     def contents(self, workers: int) -> dict[object, object]:
-        """All rows, in a form that does not depend on the workers or the ledger's order."""
+        """All rows, in a form that does not depend on the workers."""
         found: dict[object, object] = {}
         with self.opened(workers) as opened:
             for each in opened:
                 for key, value in _rows(each):
                     assert found.setdefault(key, value) == value
         return found
-
-    def sharded(self, workers: int) -> list[bool]:
-        """Open the stores, and return for each whether its ledger is sharded."""
-        with self.opened(workers) as opened:
-            return [each.state.sharded_ledger for each in opened]
 
     def start(self, workers: int, *, stamped: int | None = None) -> int:
         """Write a new incarnation into the stores and stamps, as a starting node does.
@@ -196,8 +185,7 @@ def _rows(worker: OpenedNode) -> Iterator[tuple[object, object]]:
                 yield from (((table, key, mark.shard), mark) for mark in row.marks)
             elif table == "ledger":
                 assert slot.has(shard_of(key[-32:], slot.total_shards))
-                assert len(key) == (35 if worker.state.sharded_ledger else 32)
-                yield (table, key[-32:]), value
+                yield (table, key), value
             # The ledger's totals are left out, because opening the store has checked them.
             elif key not in (schema.META_LEDGER, schema.META_SHARDED_LEDGER):
                 if key.startswith(b"event/"):

@@ -23,7 +23,7 @@ from typer.testing import CliRunner
 
 from cluster.membership.cluster_file import load
 from cluster.storage.layout import data_files
-from cluster.storage.scan import has_unsharded_ledger
+from node.startup.conversion import needs_conversion
 from quorumvault.cli import app
 from quorumvault.local.cluster import (
     PORT_BLOCK,
@@ -60,11 +60,10 @@ class Node(ProcessNode):
     def argv(self) -> list[str]:
         return [*self.program, "node", "run", "--config", str(self.config)]
 
-    def sharded(self) -> set[bool]:
-        """Whether the ledger of each store is ordered by shard."""
+    def converted(self) -> bool:
         files = list(self.data_dir.rglob("data.mdb"))
         assert sorted(files) == data_files(self.data_dir), "no other copy is kept"
-        return {not has_unsharded_ledger(file.parent) for file in files}
+        return not any(needs_conversion(file.parent) for file in files)
 
     def stored(self) -> tuple[int, int]:
         """Return the level in the node's cluster file, and the format of its store."""
