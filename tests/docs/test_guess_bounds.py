@@ -96,7 +96,6 @@ NOT_A_BOUND = (
     r"\b(?:[Nn]odes?|step) \d(?:(?:,| and) \d)*",
     r"(?<!\S)\d\. ",  # the number of a step
     r"\d\.\d\.\d",  # a release
-    r"sign 13 proofs in one call, and to let a node test 13",  # measured with the older SDKs
     r"\]\([^)]*\)",  # a link's target
     r"[35] − c|p \+ 1",  # noqa: RUF001 - the formulas have their own test
 )
@@ -107,7 +106,6 @@ OTHER_STATEMENTS = {
         f"| Make {RESTORED} more guesses",
         f"| Make {RESTORED} guesses in the old vault and another {RESTORED} in the new one",
         f"| Make {RESTORED} guesses at a key",
-        f"they grant {WORDS[added_by('proofs')]} more guesses each time the owner logs in",
     ],
     ("README.md", "Limits"): [
         (

@@ -434,7 +434,7 @@ async def test_a_node_knows_the_loss_and_the_newest_backups_that_a_release_noted
             stored = LastStored(node.data_dir, Metrics(version="1", seats=[1]), cluster)
             assert stored.backup_at_s == noted["backup"]
             assert stored.lost_at_s == lost_at_s[str(number)] > 0
-            found = Newest(storage, None if is_gone else newest)
+            found = Newest(storage, gone=newest) if is_gone else Newest(storage, newest)
             await stored.update(Stored(0, ended=False), certificate, 0, found)
             assert (stored.lost_at_s != noted["lost"]) == is_gone
 

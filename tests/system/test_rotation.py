@@ -8,12 +8,17 @@ import sys
 from contextlib import ExitStack, closing
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.process import replacement
+from cluster.membership.cluster_file import next_id, replaced
 from cluster.transport.certificates import client_context
 from quorumvault.admin import https
+from quorumvault.admin.certs import key_pair
 from quorumvault.admin.client import AdminClient
+from quorumvault.admin.directory import load, save_directory
 from quorumvault.admin.doctor import gather_online
+from quorumvault.admin.members import new_node
 from tests.support.admin.external_ca import ExternalCa, age
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
@@ -67,7 +72,13 @@ def change_custodians(vault, seat, folder):
 
 
 def replace_node(vault, old):
+    """Finish a replacement that has stored `known_as`, as release 0.9.0 could."""
     vault.kill(old)
+    directory = vault.root / "cluster"
+    before = load(directory)
+    after = replaced(before, old, replace(before.node(old), id=next_id(before), known_as=old))
+    new_node.write_folder(directory, after, old, key_pair.authority(directory))
+    save_directory(directory, after, pytest.fail)
     new = vault.call(replacement.write_cluster_file(vault.cluster, old))
     node = replacement.add_member(vault.cluster, old, new)
     vault.call(replacement.provision(vault.cluster, node))
