@@ -145,6 +145,10 @@ class Counters(Struct):
     snapshots_failed: int = 0
     elections_won: int = 0
     barriers: int = 0
+    exhaustions: int = 0
+    """Records that became exhausted while this node applied the log."""
+    exhaustions_undone: int = 0
+    """Those that were proven, replaced or deleted within `EXHAUSTION_UNDONE_NS`."""
     lockouts: int = 0
     """Records that this node locked while applying the log."""
     budget_violations: int = 0

@@ -185,6 +185,9 @@ SPREAD_LAG_ENTRIES: Final = 64
 GRACE_STEP_NS: Final = 250 * MS
 MAX_GRACE_EXTENSION_NS: Final = 3600 * SECOND
 """The most that overload adds to a grace period: whoever causes it must not prevent a lock."""
+EXHAUSTION_UNDONE_NS: Final = 120 * SECOND
+"""For the alerts, an account counts as lost unless it stops being exhausted this soon. Otherwise a
+later proof, registration or deletion could cancel out a new victim of an attack."""
 OVERLOAD_HOLD_NS: Final = 10 * SECOND
 """Overload counts for this long after its end, because it comes in waves."""
 MAX_OPEN_EXPIRES: Final = 64

@@ -172,6 +172,8 @@ class ReadyHandler:
             parts.proposals.applied(shard, index, seq, data, outcome)
         touched, machine.touched = machine.touched, []
         self._core.counters.commands_applied = machine.commands_applied
+        self._core.counters.exhaustions = machine.exhaustions
+        self._core.counters.exhaustions_undone = machine.exhaustions_undone
         self._core.counters.lockouts = machine.lockouts
         if touched:
             parts.receiver.ledger_changed(touched)

@@ -65,12 +65,17 @@ class GracePeriods:
         if access is not Access.CLOSED:
             self._unpaused_ns += elapsed_ns
 
+    def has_lasted(self, record_id: RecordId, period_ns: int) -> bool:
+        """Tell whether the record is full, and a period of this length would be over."""
+        start = self._starts.get(record_id)
+        return start is not None and (
+            self._open_ns - start.open_ns >= period_ns
+            or self._unpaused_ns - start.unpaused_ns >= period_ns + MAX_GRACE_EXTENSION_NS
+        )
+
     def over(self, grace_ns: int) -> Iterator[tuple[RecordId, int]]:
         """Yield the records whose period is over, each with its era."""
         for record_id, start in self._starts.items():
-            if (
-                self._open_ns - start.open_ns < grace_ns
-                and self._unpaused_ns - start.unpaused_ns < grace_ns + MAX_GRACE_EXTENSION_NS
-            ):
+            if not self.has_lasted(record_id, grace_ns):
                 return
             yield record_id, start.era

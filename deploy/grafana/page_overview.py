@@ -148,9 +148,10 @@ def page() -> dict[str, Any]:
                 ),
                 Panel(
                     "Lockouts in 15 minutes",
-                    "Records that were erased because no guesses were left. LockoutSpike pages at 20 more than four times the usual number.",
+                    "A lost account is locked when its grace period ends, so a restart makes many locks coincide. LockoutSpike pages if the lost accounts are 20 more than four times the usual number.",
                     (
                         ("quantile(0.5, increase(quorumvault_lockouts_total[15m]))", "lockouts"),
+                        ("quorumvault:accounts_lost:increase15m", "lost"),
                         ("quorumvault:accounts_lost:usual15m", "usual"),
                     ),
                 ),

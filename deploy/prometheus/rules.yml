@@ -929,11 +929,16 @@ groups:
             "step", "token", "", "")
           or label_replace(sum by (vault, tenant) (increase(quorumvault_tenant_not_registered_total[10m])) > 0, "step", "key", "", "")
       # Accounts whose last guess was wrong. Every node counts all of them, and the median leaves out
-      # a node that is catching up.
+      # a node that is catching up. The last clause stands in while a node has not counted exhaustions for
+      # the whole window, as in an upgrade. It misses one loss for each earlier victim that registers anew.
       - record: quorumvault:accounts_lost:increase15m
         expr: |-
-          clamp_min(quantile by (vault) (0.5, sum by (vault, instance) (
-            increase(quorumvault_lockouts_total[15m]) or delta(quorumvault_records{state="exhausted"}[15m]))), 0)
+          clamp_min(quantile by (vault) (0.5,
+            sum by (vault, instance) (
+              increase(quorumvault_exhaustions_total[15m]) - increase(quorumvault_exhaustions_undone_total[15m])
+              unless count_over_time(quorumvault_exhaustions_total[15m]) < count_over_time(quorumvault_lockouts_total[15m]))
+            or sum by (vault, instance) (
+              increase(quorumvault_lockouts_total[15m]) or delta(quorumvault_records{state="exhausted"}[15m]))), 0)
       # A tenant's counter includes last guesses that were right, which are frequent after a restore. So
       # it is scaled down if the vault has lost fewer accounts than the tenants' counters say.
       - record: tenant:quorumvault_accounts_lost:increase15m
@@ -957,7 +962,7 @@ groups:
       - record: quorumvault:accounts_lost:usual15m
         expr: |-
           sum by (vault) (tenant:quorumvault_accounts_lost:usual15m) or 0 * quorumvault:accounts_lost:increase15m
-      # The usual losses that really happened. Only they become locks.
+      # The usual losses that really happened.
       - record: quorumvault:accounts_lost:explained15m
         expr: quorumvault:accounts_lost:increase15m < quorumvault:accounts_lost:usual15m or quorumvault:accounts_lost:usual15m
       # No alert reads the next two rules. They remain for operators' own queries.
@@ -1091,19 +1096,20 @@ groups:
             25 plus three times the usual number in three hours; for the whole vault, the numbers
             are 20 and 40.
           runbook_url: "{{ $externalURL }}/user/runbooks/GuessesRunningOut.md"
-      # A lock comes one grace period after the last guess, and that may be a day.
+      # It counts the accounts that will be locked. The locks themselves come a day too late for a page,
+      # and after a restart they come all at once.
       - alert: LockoutSpike
         expr: |-
-          quantile by (vault) (0.5, increase(quorumvault_lockouts_total[15m])) > 20 + 4 * max_over_time(quorumvault:accounts_lost:explained15m[1d])
+          quorumvault:accounts_lost:increase15m > 20 + 4 * max_over_time(quorumvault:accounts_lost:explained15m[1d])
         labels:
           severity: page
         annotations:
-          summary: "Many accounts lost their keys"
+          summary: "Many accounts are losing their keys"
           description: >-
-            Far more accounts than usual ran out of guesses and were locked within 15 minutes. Either
-            an attacker guesses passwords, or an app sends wrong ones.
+            Far more accounts than usual ran out of guesses within 15 minutes, and are locked when the
+            grace period ends. Either an attacker guesses passwords, or an app sends wrong ones.
           condition: >-
-            In 15 minutes, the vault locks over 20 accounts plus four times the most losses that
+            In 15 minutes, the vault loses over 20 accounts plus four times the most losses that
             forgetful users explained in any 15 minutes of the last day.
           runbook_url: "{{ $externalURL }}/user/runbooks/LockoutSpike.md"
 

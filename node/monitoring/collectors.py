@@ -320,6 +320,14 @@ def host_metrics(status: HostStatus) -> Iterator[Metric]:
 
 
 COUNTERS: Final = {
+    "exhaustions": (
+        "exhaustions",
+        "Accounts that used their last guess, whether it was right or wrong, in the whole vault.",
+    ),
+    "exhaustions_undone": (
+        "exhaustions_undone",
+        "Last guesses that a proof, a registration or a deletion followed within two minutes.",
+    ),
     "lockouts": (
         "lockouts",
         "Accounts locked because their guesses ran out, in the whole vault.",

@@ -7,6 +7,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.sim import Account, World
+from cluster.limits import SECOND
 from cluster.state_machine.record import no_records
 from quorumvault_engines.api import RecordState
 from tests.support.cluster.forger import Forger
@@ -47,6 +48,31 @@ def test_record_counts_by_state_follow_every_change_and_survive_a_restart():
     assert report(world, 3).states == counted(active=1, locked=1, none=2)
     assert sum(report(world, 3).states.values()) == report(world, 3).records
     assert [counters(world, node).lockouts for node in (1, 2, 4, 5)] == [1, 1, 1, 1]
+    assert (counters(world, 1).exhaustions, counters(world, 1).exhaustions_undone) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("way_out", "state"), [("proof", "active"), ("new key", "active"), ("deletion", "none")]
+)
+@pytest.mark.parametrize(("wait_s", "undone"), [(1, 1), (3, 0)], ids=["soon", "late"])
+def test_only_a_prompt_way_out_undoes_an_exhaustion(monkeypatch, way_out, state, wait_s, undone):
+    monkeypatch.setattr("cluster.state_machine.apply.EXHAUSTION_UNDONE_NS", 2 * SECOND)
+    world = World(shards=1, limit=LIMIT, grace_s=3600.0).start()
+    account = Account("user", shards=1).enrol(world, 1)
+    for number in range(LIMIT):
+        world.applied(1, account.charge(number))
+    world.run(wait_s)
+    commands = {
+        "proof": [account.prove(LIMIT - 1)],
+        "new key": [account.register(1), account.activate(1)],
+        "deletion": [account.delete(1)],
+    }
+    for command in commands[way_out]:
+        world.applied(1, command)
+    world.until(world.settled)
+    assert report(world).states == counted(**{state: 1})
+    found = [counters(world, node) for node in world.nodes]
+    assert [(each.exhaustions, each.exhaustions_undone) for each in found] == [(1, undone)] * 5
 
 
 def test_installing_a_snapshot_updates_the_record_counts(short_logs):

@@ -114,7 +114,7 @@ def test_every_runbook_that_an_alarm_names_exists() -> None:
         f"> {alarms.FSYNC_MS / 1000}",
         f"time() < {alarms.TICKET_DAYS} * 86400",
         f"time() < {alarms.PAGE_DAYS} * 86400",
-        "quorumvault_lockouts_total[15m])) > 20",
+        "quorumvault:accounts_lost:increase15m > 20 + 4 * max_over_time",
     ],
 )
 def test_console_alarms_and_prometheus_alerts_use_the_same_threshold(rule: str) -> None:

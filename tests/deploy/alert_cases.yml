@@ -757,6 +757,35 @@ GuessesRunningOut:
   the caller hangs up:
     quorumvault_records{$1,shard="1",state="exhausted"}: "0+2x90"
     at 30m: ['{tenant="unknown"}']
+  earlier victims register anew as fast as the attack finds new ones:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "300x20 301+1x20"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x40"
+    quorumvault_exhaustions_total{$1}: "300x20 301+1x20"
+    quorumvault_exhaustions_undone_total{$1}: "0x40"
+    quorumvault_records{$1,shard="1",state="exhausted"}: "300x40"
+    quorumvault_lockouts_total{$1}: "0x40"
+    at 33m: ['{tenant="app"}']
+  a caller that hangs up also deletes the accounts that it exhausted earlier:
+    quorumvault_exhaustions_total{$1}: "300x20 302+2x20"
+    quorumvault_exhaustions_undone_total{$1}: "0x40"
+    quorumvault_records{$1,shard="1",state="exhausted"}: "300x40"
+    quorumvault_lockouts_total{$1}: "0x40"
+    at 31m: ['{tenant="unknown"}']
+  an attack is under way while the node is upgraded:
+    quorumvault_exhaustions_total{$1}: "_x28 0+2x12"
+    quorumvault_exhaustions_undone_total{$1}: "_x28 0x12"
+    quorumvault_records{$1,shard="1",state="exhausted"}: "0x20 2 4x5 6+2x12"
+    quorumvault_lockouts_total{$1}: "0x22 2+2x4 0x12"
+    at 31m: ['{tenant="unknown"}']
+  a restore brings back exhausted accounts, and many last guesses are right:
+    quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x15 stale _x4 0+3x20"
+    quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x15 stale _x4 0+30x20"
+    quorumvault_exhaustions_total{$1}: "0x15 stale _x4 0+3x20"
+    quorumvault_exhaustions_undone_total{$1}: "0x15 stale _x4 0+3x20"
+    quorumvault_records{$1,shard="1",state="exhausted"}: "300x15 stale _x4 400x20"
+    quorumvault_lockouts_total{$1}: "0x15 stale _x4 0x20"
+    at 25m: []
+    at 40m: []
   a small tenant loses seven accounts in every 15 minutes:
     quorumvault_tenant_last_guesses_total{$1,tenant="app"}: "0x59 7x14 14x14 21x14 28x14 35x14"
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0x130"
@@ -1037,6 +1066,18 @@ LockoutSpike:
     quorumvault_records{$1,shard="1",state="exhausted"}: "0+2x30 60x29 60-2x30"
     quorumvault_lockouts_total{$1}: "0x60 0+2x30"
     at 80m: []
+  the losses of several days are locked at once, a day after the last restart:
+    quorumvault_exhaustions_total{$1}: "800+1x40"
+    quorumvault_exhaustions_undone_total{$1}: "0x40"
+    quorumvault_records{$1,shard="1",state="exhausted"}: "2400+1x20 821+1x19"
+    quorumvault_lockouts_total{$1}: "0x20 1600x19"
+    at 22m: []
+  the locks of an attack are still a day away:
+    quorumvault_exhaustions_total{$1}: "0x20 2+2x20"
+    quorumvault_exhaustions_undone_total{$1}: "0x40"
+    quorumvault_records{$1,shard="1",state="exhausted"}: "0x20 2+2x20"
+    quorumvault_lockouts_total{$1}: "0x40"
+    at 31m: ['{}']
   an attacker adds logins of its own:
     quorumvault_tenant_proofs_total{$1,tenant="app"}: "0+1x60 60+300x30"
     quorumvault_lockouts_total{$1}: "0x60 0+10x30"

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.gate, pytest.mark.system]
 
 GUESSES = 2
 MANY = 24
-"""Without logins of users, the alert LockoutSpike fires at more than 20 lockouts."""
+"""Without logins of users, the alert LockoutSpike fires at more than 20 lost accounts."""
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +32,7 @@ def vault(tmp_path_factory):
         wan="none",
         shards=4,
         limit=GUESSES,
-        grace_s=1,
+        grace_s=86_400,
         settings=PROBE_TENANT,
     )
     yield vault
@@ -83,10 +83,10 @@ def spike(vault, watch):
     return fault
 
 
-def test_many_lockouts_raise_an_alert_at_once(spike, watch):
+def test_many_lost_accounts_page_long_before_they_are_locked(spike, watch):
     spike.fires(tenant="demo")
     spike.is_told_to("page")
-    wait_until(lambda: watch.told("LockoutSpike", "firing"), "the locks are sent too")
+    wait_until(lambda: watch.told("LockoutSpike", "firing"), "the second page is sent too")
 
 
 @pytest.mark.parametrize("path", dashboards.FILES, ids=lambda path: path.stem)

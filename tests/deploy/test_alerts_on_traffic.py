@@ -43,7 +43,7 @@ def pages(tmp_path):
 
 
 def upgrade(start):
-    """The nodes restart one after the other, and only then have the counters of 0.7.0."""
+    """The nodes restart one after the other, and only then have the newer counters."""
     yield during(0, start + 5, older=NODES)
     for node in NODES:
         yield during(start + 5 * node, 5, older=NODES[node:])
@@ -89,6 +89,7 @@ def test_an_honest_month_pages_nobody(pages, users):
         *new_tenant(9 * DAY + NOON),
         *reminder(10 * DAY + NOON),
         during(15 * DAY + NOON, 6 * HOUR, down=(3,)),
+        *(during(15 * DAY + NOON + 20 * HOUR * node, 2, down=(node,)) for node in (1, 2, 3)),
         *restore(21 * DAY + NOON),
     ]
     assert pages(users, month, range(0, 30 * DAY, 2)) == []
@@ -116,7 +117,8 @@ def test_an_honest_day_with_every_event_pages_nobody(pages, users, seed):
 @pytest.mark.parametrize("size", SIZES)
 def test_a_plain_attack_pages_without_a_history(pages, size, hangs_up, version):
     attack = during(NOON, HOUR, victims=10, hangs_up=hangs_up)
-    first, *later = pages(SIZES[size], [attack], range(NOON, NOON + HOUR), version)
+    found = pages(SIZES[size], [attack], range(NOON, NOON + HOUR), version)
+    first, *later = sorted(found, key=lambda each: each.alert)
     assert (first.alert, first.tenant) == ("GuessesRunningOut", "unknown" if hangs_up else "app")
     assert first.minutes.start <= NOON + 5
     assert first.minutes.stop == NOON + HOUR

@@ -106,6 +106,8 @@ def test_counters_that_alerts_watch_begin_at_0_and_not_at_their_first_increase(a
         "broken_seals",
         "share_disagreements",
         "budget_violations",
+        "exhaustions",
+        "exhaustions_undone",
         "lockouts",
         "hsm_errors",
         "charges",

@@ -69,6 +69,8 @@ and 20 in a typical ten minutes of it (the median). \
 Three logins a minute are enough |
 | replaced | In the last ten minutes, the tenant had fewer calls than one plus 2 % of the typical \
 number, and more failed requests than a quarter of the hour's highest typical number |
+| lost account | An account that has used its last guess. It stops counting if a proof, a \
+registration or a deletion follows within two minutes. No alert waits for its lock |
 | usual number | The accounts that forgetful users lose: 2 % of the tenant's logins. In 15 \
 minutes it is at most 30, plus one for every 100,000 keys in the vault |
 

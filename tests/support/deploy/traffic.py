@@ -16,8 +16,10 @@ from typing import Any, Final
 HOUR: Final = 60
 DAY: Final = 24 * HOUR
 NODES: Final = (1, 2, 3, 4, 5)
-GRACE: Final = 2
+GRACE: Final = DAY
 """All times are in minutes."""
+STARTS_ANEW: Final = HOUR
+"""Every second user who has lost an account registers a new key after this time."""
 MISTYPES: Final = 0.15
 """The chance that a user who knows the password gets one try wrong."""
 PROBE: Final = "quorumvault-probe"
@@ -39,7 +41,8 @@ CALLS: Final = {
     "other issuer": {REFUSED: 3},
 }
 """What one call of the SDK adds to the counters of all nodes together. $ is the tenant."""
-NEW_IN_0_7: Final = ("tenant_tokens_total", "tenant_last_guesses", "tenant_not_registered")
+NEWER: Final = ("tenant_tokens", "tenant_last_guesses", "tenant_not_registered", "exhaustions")
+"""The metrics that older nodes lack."""
 
 
 @dataclass(frozen=True)
@@ -97,10 +100,12 @@ class _Vault:
         self._users = users
         self._chance = random.Random(seed)
         self._counters: dict[int, Counter[str]] = {node: Counter() for node in NODES}
-        self._losses = [0] * GRACE
-        """The accounts that ran out of guesses in each minute of the grace period."""
-        self._unapplied: Counter[int] = Counter()
-        """The locks that each node has yet to count."""
+        self._exhausted: Counter[int] = Counter()
+        """The accounts in their grace period, by the minute in which it ends."""
+        self._starting_anew: Counter[int] = Counter()
+        """The other exhausted accounts, by the minute in which they get a new key."""
+        self._unapplied: dict[int, Counter[str]] = {node: Counter() for node in NODES}
+        """What each node has yet to count from the log."""
         self.samples: dict[str, dict[int, int]] = defaultdict(dict)
 
     def live(self, minute: int, now: Conditions, repeated: list[tuple[str, str, int]]) -> None:
@@ -115,8 +120,9 @@ class _Vault:
             for tenant, size in tenants.items():
                 rate = size * self._users.accounts / (365 * DAY) * _activity(minute)
                 calls.update({(tenant, k): n for k, n in self._calls(tenant, rate, now).items()})
-        self._losses.append(sum(calls.pop((tenant, "lost"), 0) for tenant in tenants))
-        self._unapplied.update(dict.fromkeys(NODES, self._losses.pop(0)))
+        lost = sum(calls.pop((tenant, "lost"), 0) for tenant in tenants)
+        saved = sum(calls.pop((tenant, "saved"), 0) for tenant in tenants)
+        self._exhaust(minute, lost, saved, restarts=bool(now.down))
         for (tenant, call), times in calls.items():
             for name, count in (CALLS | {"last guess": {LAST_GUESSES: 1}})[call].items():
                 if times:
@@ -128,6 +134,22 @@ class _Vault:
                 self._scrape(minute, node, [*tenants, PROBE], is_older=node in now.older)
             else:
                 self._counters[node].clear()
+
+    def _exhaust(self, minute: int, lost: int, saved: int, *, restarts: bool) -> None:
+        """In the worst case, a node that restarts leads every shard afterwards."""
+        if restarts:
+            self._exhausted = Counter({minute + GRACE: self._exhausted.total()})
+        anew = (lost + minute % 2) // 2
+        self._starting_anew[minute + STARTS_ANEW] = anew
+        self._starting_anew.pop(minute, 0)
+        self._exhausted[minute + GRACE] += lost - anew
+        counts = {
+            "exhaustions_total{}": lost + saved,
+            "exhaustions_undone_total{}": saved,
+            "lockouts_total{}": self._exhausted.pop(minute, 0),
+        }
+        for each in self._unapplied.values():
+            each.update(counts)
 
     def _calls(self, tenant: str, rate: float, now: Conditions) -> Counter[str]:
         recoveries, registrations = self._poisson(rate * now.rush), self._poisson(rate / 2)
@@ -142,6 +164,7 @@ class _Vault:
             wrong = now.guesses if forgets else min(typos, now.guesses)
             calls["wrong password"] += wrong
             calls["last guess"] += wrong >= now.guesses - 1
+            calls["saved"] += wrong == now.guesses - 1
             calls["lost" if wrong == now.guesses else "right password"] += 1
         victims = self._poisson(now.victims) if tenant == "app" else 0
         calls["wrong password"] += victims * now.guesses
@@ -151,15 +174,16 @@ class _Vault:
 
     def _scrape(self, minute: int, node: int, tenants: list[str], *, is_older: bool) -> None:
         values = self._counters[node]
-        values["lockouts_total{}"] += self._unapplied.pop(node)
-        values['records{state="exhausted"}'] = sum(self._losses)
+        values.update(self._unapplied[node])
+        self._unapplied[node].clear()
+        values['records{state="exhausted"}'] = self._exhausted.total() + self._starting_anew.total()
         values['records{state="active"}'] = self._users.accounts
         for tenant in tenants:
             values[f'tenant_keys{{tenant="{tenant}"}}'] = 1
             for name in (ACCEPTED, GUESSES, PROOFS, LAST_GUESSES, NOT_REGISTERED):
                 values[name.replace("$", tenant)] += 0
         for name, value in values.items():
-            if not (is_older and name.startswith(NEW_IN_0_7)):
+            if not (is_older and name.startswith(NEWER)):
                 labelled = name.replace("{", f'{{instance="{node}",')
                 self.samples[f"quorumvault_{labelled}"][minute] = value
 
