@@ -37,6 +37,7 @@ services:
       QUORUMVAULT_LISTEN_PEER: ${ADDRESS:-0.0.0.0}:7443
       QUORUMVAULT_LISTEN_ADMIN: ${ADDRESS:-0.0.0.0}:9443
       QUORUMVAULT_LISTEN_OPS: ${ADDRESS:-0.0.0.0}:9090
+      XDG_STATE_HOME: /var/lib/quorumvault/state # for the host key of the backups' SFTP server
     volumes:
       - ./config:/etc/quorumvault:ro,z
       - ./logs:/var/log/quorumvault:z

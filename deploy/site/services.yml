@@ -38,7 +38,9 @@ services:
       cluster backup ${BACKUP_URL:-/var/lib/quorumvault-backups}
       --connection operator/connection.json --service ${BACKUP_OPTIONS:-}
     healthcheck: {disable: true}
-    environment: {TMPDIR: /var/lib/quorumvault-operator} # a sealed shard does not fit into /tmp
+    environment:
+      TMPDIR: /var/lib/quorumvault-operator # a sealed shard does not fit into /tmp
+      XDG_STATE_HOME: /var/lib/quorumvault-operator/state # for the host key of an SFTP server
     volumes:
       - ./backup:/var/lib/quorumvault-operator:z
       - ${BACKUP_FOLDER:-./backups}:/var/lib/quorumvault-backups:z

@@ -34,6 +34,7 @@ _FIXED: Final = (
     # ssh_program.py answers the prompts and reads the messages.
     *("BatchMode=no", "NumberOfPasswordPrompts=1", "LogLevel=INFO", "ControlPersist=no"),
 )
+_NO_PASSWORD: Final = ("PasswordAuthentication=no", "KbdInteractiveAuthentication=no")
 _OPTIONS: Final = frozenset({
     "username", "port", "password", "passphrase", "key_filename", "ssh_config", "allow_agent",
     "look_for_keys", "compress", "timeout", "banner_timeout", "auth_timeout", "channel_timeout",
@@ -85,6 +86,7 @@ class Command:
         name: the server's name in `known_hosts` files.
         known: its entries there.
         default_keys: the settings that add those default keys which the configuration replaces.
+        withheld: why the server gets no password, once `withholds_password` has found a reason.
 
     Raises:
         NotWithSshError: `ssh` does not work for this user or with these files.
@@ -103,6 +105,7 @@ class Command:
         self._server = found["hostname"][0], int(found["port"][0]), found["user"][0]
         self.name = ssh_host_keys.known_name(*self._server[:2], found.get("hostkeyalias", [""])[0])
         self._first_use: Path | None = None
+        self._uses_own_file, self.withheld = False, ""
         self._settings += self._trust(found)
         # A named key would replace the default ones, so these are named too.
         keys = [*map(_literal, options["key_filename"]), *found.get("identityfile", [])]
@@ -121,10 +124,26 @@ class Command:
 
     def remember_host_key(self) -> None:
         """Keep the key that `ssh` has accepted at its first use, if there is one."""
-        if self._first_use:
+        if self._first_use and self._uses_own_file:
             for each in ssh_host_keys.entries([self._first_use], self.name):
                 ssh_host_keys.remember(self.name, each.kind, each.key)
                 self._first_use = None
+
+    def withholds_password(self, output: bytes) -> bool:
+        """Whether `ssh`, which has printed `output`, has accepted a key that cannot be saved.
+
+        If so, an `ssh` that is started afterwards lets no server ask for the password.
+        """
+        self.remember_host_key()
+        if b"list of known hosts (%s" % bytes(self.folder) in output:  # "Failed to add the host"
+            self.withheld = f"cannot be saved in the temporary folder {self.folder.parent}"
+        elif self._uses_own_file:
+            self.withheld = ssh_host_keys.save(self.name)
+        elif self._first_use and ssh_host_keys.entries([self._first_use], self.name):
+            self.withheld = ssh_host_keys.NOT_KEPT
+        if self.withheld:
+            self._settings += _NO_PASSWORD
+        return bool(self.withheld)
 
     def _config(self, option: str | None) -> list[str]:
         """The option `-F`, if `ssh` would not read the right files by itself.
@@ -178,22 +197,23 @@ class Command:
         self.known = ssh_host_keys.entries(every, self.name)
         without_port = ssh_host_keys.entries(every, found["hostname"][0].lower())
         has_own_rule = (
-            strict == "true"
-            or any(each.marker != "revoked" for each in self.known)
+            any(each.marker != "revoked" for each in self.known)
             or any(each.marker == "cert-authority" for each in without_port)
             or "knownhostscommand" in found
             or found["verifyhostkeydns"] != ["false"]
             or of_user == "none"
         )
-        if not has_own_rule:
+        accepts_new = not has_own_rule if strict == "ask" else strict != "true"
+        if accepts_new and of_user != "none" and all(each.marker for each in self.known):
             files.insert(0, str(self.folder / "known_hosts"))  # ssh adds a key to the first file
-            own = [ssh_host_keys.own_file()] * (of_user != os.devnull)
+            self._uses_own_file = of_user != os.devnull
+            own = [ssh_host_keys.own_file()] * self._uses_own_file
             self.known = ssh_host_keys.entries(own, self.name)
             lines = (f"{self.name} {each.kind} {each.key}\n" for each in self.known)
             Path(files[0]).write_text("".join(lines))
-            self._first_use = Path(files[0]) if own and not self.known else None
+            self._first_use = None if self.known else Path(files[0])
         if strict == "ask":
-            yield f"StrictHostKeyChecking={'yes' if has_own_rule else 'accept-new'}"
+            yield f"StrictHostKeyChecking={'accept-new' if accepts_new else 'yes'}"
         if files:
             yield f"UserKnownHostsFile={' '.join(_quoted(_literal(each)) for each in files)}"
 
@@ -234,7 +254,7 @@ def _translate(options: dict[str, Any]) -> Iterator[str]:
         seconds = max(float(options.get(name) or 0) for name in ("timeout", "banner_timeout"))
         yield f"ConnectTimeout={math.ceil(seconds)}"
     if options.get("password") is None:
-        yield from ("PasswordAuthentication=no", "KbdInteractiveAuthentication=no")
+        yield from _NO_PASSWORD
     if not options.get("allow_agent", True):
         yield "IdentityAgent=none"
     if not options.get("look_for_keys", True):

@@ -2,6 +2,7 @@
 
 A nightly job cannot ask about an unknown host, so it trusts the first key that it sees. That key
 goes into a file of our own, because `ssh` must not come to trust a key that nobody has confirmed.
+A server whose key is forgotten could be another one at each run, so it gets no password.
 paramiko's reader of these files knows neither patterns nor markers.
 """
 
@@ -34,10 +35,11 @@ UNKNOWN: Final = (
     "is not confirmed by a known_hosts file, and the SSH settings do not let it be trusted at its"
     " first use. Ask the server's administrator for the key, and add it there"
 )
+NOT_KEPT: Final = "cannot be saved, because the SSH settings have UserKnownHostsFile /dev/null"
 
 log: Final = logging.getLogger("quorumvault.sftp")
-_unsaved: Final[dict[Path, str]] = {}
-"""The lines that could not be added to a file. They hold until the process ends."""
+_unsaved: Final[dict[tuple[Path, str], str]] = {}
+"""The lines that could not be added, by file and host. They hold until the process ends."""
 
 
 class Entry(NamedTuple):
@@ -62,7 +64,7 @@ def entries(files: Iterable[str | Path], name: str) -> list[Entry]:
         text = ""
         with contextlib.suppress(OSError):
             text = file.read_text("utf-8-sig", "replace")
-        for number, line in enumerate((text + _unsaved.get(file, "")).split("\n"), 1):
+        for number, line in enumerate((text + _unsaved.get((file, name), "")).split("\n"), 1):
             if (found := _LINE.match(line)) and _names_host(found[2], name):
                 result.append(Entry(found[1] or "", found[3], found[4], file, number))
     return result
@@ -98,6 +100,14 @@ def changed(name: str, fingerprint: str, old: Entry) -> StorageDenied:
     )
 
 
+def password_withheld(name: str, why: str) -> StorageDenied:
+    """The error for a login that needed the password. `why` says why the key is not saved."""
+    return StorageDenied(
+        f"the password was not sent, because the host key of {name} is unknown and {why}. Ask the"
+        " server's administrator for the key, and add it to /etc/ssh/ssh_known_hosts"
+    )
+
+
 def own_file() -> Path:
     """The file with the keys that were trusted at their first use."""
     state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111 - never raises
@@ -113,7 +123,16 @@ def remember(name: str, kind: str, key: str) -> None:
         *(name, kind, digest),
     )
     # The line break in front ends a line that an editor or a full disk has left open.
-    file, line = own_file(), f"\n{name} {kind} {key}\n"
+    _unsaved[own_file(), name] = f"\n{name} {kind} {key}\n"
+    if why := save(name):
+        log.warning("That key %s. Until it is saved, each run accepts any key.", why)
+
+
+def save(name: str) -> str:
+    """Write a host's key to `own_file`, if that is still to do; returns why it fails, or ""."""
+    file = own_file()
+    if not (line := _unsaved.get((file, name))):
+        return ""
     try:
         _files.create_folder(file.parent)
         with contextlib.suppress(FileExistsError):
@@ -122,12 +141,9 @@ def remember(name: str, kind: str, key: str) -> None:
         with os.fdopen(os.open(file, flags), "wb") as out:
             out.write(line.encode())
     except OSError as error:
-        _unsaved[file] = _unsaved.get(file, "") + line
-        log.warning(
-            "That key cannot be saved in %s: %s. Add it to a known_hosts file, or the next run will"
-            " accept any key.",
-            *(file, error.strerror),
-        )
+        return f"cannot be saved in {file} ({error.strerror}; XDG_STATE_HOME sets the folder)"
+    _unsaved.pop((file, name), None)
+    return ""
 
 
 def _names_host(hosts: str, name: str) -> bool:

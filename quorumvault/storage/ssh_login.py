@@ -113,7 +113,8 @@ class Login:
         transport.known = self._known + self._without_port
         return transport
 
-    def _check_host_key(self, key: paramiko.PKey) -> None:
+    def _check_host_key(self, key: paramiko.PKey) -> str:
+        """Raise if the key is refused. If it will be forgotten, return why, and otherwise ""."""
         entries, blob = self._known + self._without_port, key.public_blob
         signer = blob and ssh_host_keys.authority(blob.key_type, blob.key_blob, self._principal)
         own = key.get_base64()
@@ -124,7 +125,8 @@ class Login:
             place = f"{revoked.file}, line {revoked.line}"
             raise StorageDenied(f"{what} is revoked in {place}. The server needs a new key")
         if same:
-            return
+            is_own = all(each.file == ssh_host_keys.own_file() for each in same.values())
+            return ssh_host_keys.save(self._name) if is_own else ""
         if any(each.marker == "cert-authority" for each in entries):
             raise StorageDenied(
                 f"{what} has no valid certificate for {self._principal} from a @cert-authority in"
@@ -139,6 +141,7 @@ class Login:
             raise StorageDenied(f"{what} {ssh_host_keys.UNKNOWN}")
         elif self._remembers:
             ssh_host_keys.remember(self._name, key.get_name(), key.get_base64())
+        return ssh_host_keys.save(self._name) if self._remembers else ssh_host_keys.NOT_KEPT
 
     def authenticate(self, transport: paramiko.Transport) -> None:
         """Check the host key, then try each credential of a kind that the server asks for.
@@ -148,15 +151,21 @@ class Login:
         """
         is_direct = not self._options.get("sock") and not self._word("hostkeyalias")
         trusts_localhost = is_direct and self._word("nohostauthenticationforlocalhost") == "yes"
+        password, unsaved = self._options.get("password"), ""
         if not (trusts_localhost and is_loopback(transport.getpeername()[0])):
-            self._check_host_key(transport.get_remote_server_key())
+            unsaved = self._check_host_key(transport.get_remote_server_key())
         with contextlib.closing(self._keys()) as keys:
-            self._try_all(transport, keys)
-        if not transport.is_authenticated():
-            raise ssh_errors.no_credential(self._location, self._findings)
+            self._try_all(transport, keys, None if unsaved else password)
+        if transport.is_authenticated():
+            return
+        if unsaved and password is not None:
+            raise ssh_host_keys.password_withheld(self._name, unsaved)
+        raise ssh_errors.no_credential(self._location, self._findings)
 
-    def _try_all(self, transport: paramiko.Transport, keys: Iterator[paramiko.PKey]) -> None:
-        user, password = self._user, self._options.get("password")
+    def _try_all(
+        self, transport: paramiko.Transport, keys: Iterator[paramiko.PKey], password: object
+    ) -> None:
+        user = self._user
         attempts: dict[str, Iterator[Callable[[], list[str]]]] = {}
         if self._word("pubkeyauthentication") != "no":
             attempts["publickey"] = (partial(transport.auth_publickey, user, key) for key in keys)

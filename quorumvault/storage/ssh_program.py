@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import paramiko  # type: ignore[import-untyped]
 
-from quorumvault.storage import ssh_command, ssh_errors
+from quorumvault.storage import ssh_command, ssh_errors, ssh_host_keys
 from quorumvault.storage.errors import StorageDenied
 from quorumvault.storage.ssh_command import Command, NotWithSshError, as_bytes, kill
 
@@ -64,17 +64,33 @@ def log_in(
                 "which needs a temporary folder in which programs may run. Name one in TMPDIR"
             )
         command = Command(program, host, options, Path(folder), login_s)
-        # Other keys could use up the server's attempts before a named key or the password.
-        named, every = ["IdentitiesOnly=yes"], command.default_keys
-        first = named if options["key_filename"] else [] if options.get("password") else every
         try:
-            return _Ssh(location, command, options, first).open(login_s)
-        except StorageDenied as error:
-            then = named if ssh_errors.TOO_MANY_KEYS in str(error) and first != named else every
-            agent = options.get("allow_agent", True) and os.environ.get("SSH_AUTH_SOCK")
-            if then == first or not (agent or every) or ssh_errors.NO_CREDENTIAL not in str(error):
+            return _try_keys(location, command, options, login_s)
+        except StorageDenied:
+            if not command.withheld:
                 raise
-        return _Ssh(location, command, options, then).open(login_s)
+        try:  # a key may still get in
+            return _try_keys(location, command, options, login_s)
+        except StorageDenied as error:
+            if ssh_errors.NO_CREDENTIAL not in str(error):
+                raise
+        raise ssh_host_keys.password_withheld(command.name, command.withheld)
+
+
+def _try_keys(
+    location: StorageUrl, command: Command, options: dict[str, Any], login_s: float
+) -> paramiko.SFTPClient:
+    # Other keys could use up the server's attempts before a named key or the password.
+    named, every = ["IdentitiesOnly=yes"], command.default_keys
+    first = named if options["key_filename"] else [] if options.get("password") else every
+    try:
+        return _Ssh(location, command, options, first).open(login_s)
+    except StorageDenied as error:
+        then = named if ssh_errors.TOO_MANY_KEYS in str(error) and first != named else every
+        agent = options.get("allow_agent", True) and os.environ.get("SSH_AUTH_SOCK")
+        if then == first or not (agent or every) or ssh_errors.NO_CREDENTIAL not in str(error):
+            raise
+    return _Ssh(location, command, options, then).open(login_s)
 
 
 def _end(process: subprocess.Popen[bytes], listener: threading.Thread) -> None:
@@ -166,11 +182,15 @@ class _Ssh:
         # Behind a wrapper script our ssh is another process, but has our socket as its input.
         is_ours = int(asker["pid"]) == self._process.pid or asker["stdin"] == self._stdin != b"0"
         password = self._options.get("password") if is_ours else None
+        # Even the prompt for a passphrase may be the server's, until `ssh` no longer lets it ask.
+        may_be_server = password is not None and not self._command.withheld
+        if may_be_server and self._command.withholds_password(self._output):
+            return None
         if prompt.startswith("Enter passphrase for"):
             passphrase = self._options.get("passphrase", password)
             return b"" if passphrase is None else as_bytes(passphrase)
         is_plain = prompt.endswith("'s password: ") and not prompt.startswith("(")
-        if password is None or _NOT_PASSWORD.search(prompt) or is_plain in self._answered:
+        if not may_be_server or _NOT_PASSWORD.search(prompt) or is_plain in self._answered:
             return None
         self._answered.add(is_plain)
         return as_bytes(password)

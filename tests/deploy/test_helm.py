@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -21,6 +22,7 @@ from cluster.membership.cluster_file import NodeEntry
 from quorumvault.admin.create import create_cluster
 from quorumvault.admin.site import tenant_tables
 from quorumvault.local.cluster import softhsm_module
+from quorumvault.storage import ssh_login
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.releases import COMMITS, since
@@ -179,6 +181,52 @@ def test_a_release_without_a_node_has_only_the_services(site):
         "Service/vault-probe",
         "ServiceMonitor/vault-probe",
     }
+
+
+SFTP = "sftp://anna@nas:2222/vault"
+PASSWORD = ["--storage-option", "password=@password"]
+SFTP_LOGINS = {
+    "a key": (True, {"options": ["--storage-option=key_filename=key"]}),
+    "a key with a passphrase": (True, {"options": ["--storage-option=passphrase=@password"]}),
+    "a password": (False, {"options": PASSWORD}),
+    "a password in the URL": (False, {"url": "ssh://anna:$(SECRET)@nas/vault"}),
+    "a password of fsspec": (False, {"extraEnv": [{"name": "FSSPEC_SFTP_PASSWORD"}]}),
+    "a password for WebDAV": (True, {"options": PASSWORD, "url": "webdavs://nas/vault"}),
+    "a password and the host key": (True, {"options": PASSWORD, "knownHosts": "nas key"}),
+    "a password and a mounted host key": (
+        True,
+        {"options": PASSWORD, "extraVolumeMounts": [{"mountPath": "/etc/ssh/ssh_known_hosts"}]},
+    ),
+    "a password and a home": (True, {"options": PASSWORD, "extraEnv": [{"name": "HOME"}]}),
+}
+
+
+@pytest.mark.parametrize("case", SFTP_LOGINS)
+def test_an_upgrade_that_would_stop_the_backups_asks_for_the_host_key(site, case):
+    is_accepted, values = SFTP_LOGINS[case]
+    backup = json.dumps({"enabled": True, "url": SFTP} | values)
+    done = site.helm("template", "--set-json", f"backup={backup}")
+    assert done.returncode == 0 if is_accepted else "backup.knownHosts is empty" in done.stderr
+
+
+def test_the_backup_service_gets_the_host_keys_and_restarts_when_they_change(site):
+    annotations = []
+    for lines in ("[nas]:2222 ssh-ed25519 AAAA\n# a comment\n", "nas ssh-rsa AAAA"):
+        objects = site.render(SERVICES, "--set-json", f"backup.knownHosts={json.dumps(lines)}")
+        pod = pods(objects)["Deployment/vault-backup"]
+        mounts = {each["mountPath"]: each for each in pod["spec"]["containers"][0]["volumeMounts"]}
+        mount = mounts[ssh_login.SYSTEM_FILES[0]]
+        [volume] = (each for each in pod["spec"]["volumes"] if each["name"] == mount["name"])
+        data = objects[f"ConfigMap/{volume['configMap']['name']}"]["data"]
+        assert data[mount["subPath"]] == lines
+        annotations.append(pod["metadata"]["annotations"])
+    assert annotations[0] != annotations[1]
+
+
+def test_a_restore_saves_the_host_key_on_the_nodes_volume(site):
+    [container] = pods(site.render("maintenance=true"))[NODE]["spec"]["containers"]
+    [state] = (each["value"] for each in container["env"] if each["name"] == "XDG_STATE_HOME")
+    assert {"name": "data", "mountPath": str(Path(state).parent)} in container["volumeMounts"]
 
 
 def test_the_probe_can_run_the_scripts_of_a_secret(site):

@@ -91,6 +91,7 @@ backup:
   options: [] # further options of `cluster backup`
   secret: quorumvault-operator # ca.pem, and the operator's connection.json, cert.pem and key.pem
   storageSecret: "" # its keys are the files for --storage-option KEY=@FILE
+  knownHosts: "" # an SFTP server's lines for a known_hosts file; required if the login has a password
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}

@@ -6,6 +6,7 @@ here=$(dirname "$0")
 . "$here/shared.sh"
 
 export TMPDIR=$operator # a sealed shard does not fit into /tmp
+export XDG_STATE_HOME=$operator/state # for the host key of an SFTP server
 cluster=$ceremony/cluster
 connection=(--connection "$cluster/operator/connection.json")
 storage=("${BACKUP_URL:=}")

@@ -14,7 +14,8 @@ lock_ceremony
 
 create() {
     local found
-    found=$(find /seats/{node,token,pin}-? "$probe" "$operator" -type f -print -quit)
+    # The first `make up` tries the backups' storage before this, which may save a host key.
+    found=$(find /seats/{node,token,pin}-? "$probe" "$operator" -type f ! -name known_hosts -print -quit)
     [ -z "$found" ] ||
         fail "the volume ${PROJECT}_ceremony is gone, but other volumes still hold a vault, so no new one was created: put the ceremony back (deploy/README.md, Backups). 'docker compose up -d --no-deps node-1' starts a node without it, and 'docker compose down -v' deletes the vault"
     [[ -e creating || -z $(ls -A) ]] ||

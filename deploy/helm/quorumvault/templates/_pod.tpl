@@ -61,6 +61,7 @@ env:
   - {name: QUORUMVAULT_LOCAL_CONFIG, value: /etc/quorumvault/config/node.toml}
   - {name: QUORUMVAULT_LOCAL_PACKAGE, value: /etc/quorumvault/provision/package}
   - {name: QUORUMVAULT_LOCAL_SO_PIN_FILE, value: /etc/quorumvault/provision/so-pin}
+  - {name: XDG_STATE_HOME, value: /var/lib/quorumvault/state} # for the host key of the backups' SFTP server
   {{- range .Values.extraEnv }}
   - {{ toJson . }}
   {{- end }}

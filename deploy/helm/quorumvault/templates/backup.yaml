@@ -1,6 +1,26 @@
 {{- if (.Values.backup).enabled }}
 {{- $labels := include "quorumvault.labelsOf" (list . "backup") }}
 {{- $backup := .Values.backup }}
+{{- $annotations := dict }}
+{{- if $backup.knownHosts }}
+{{- $annotations = dict "checksum/known-hosts" (sha256sum $backup.knownHosts) }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-backup
+  labels: {{- $labels | nindent 4 }}
+data: {{ dict "ssh_known_hosts" $backup.knownHosts | toJson }}
+---
+{{- else if regexMatch "^(sftp|ssh)://" ($backup.url | default "") }}
+  {{- /* The pod could not save a host key, so it would send no password, and make no backups. */}}
+  {{- $inUrl := regexMatch "^[a-z]+://[^/]*:[^/]*@" $backup.url }}
+  {{- $inOptions := regexMatch `(?i)password:?=|_password"` (toJson (list $backup.options $backup.extraEnv)) }}
+  {{- $own := toJson (list $backup.extraVolumeMounts $backup.extraEnv) }}
+  {{- $hasPlace := regexMatch `"mountPath":"/etc/ssh(/|/ssh_known_hosts)?"|"name":"(XDG_STATE_)?HOME"` $own }}
+  {{- if and (or $inUrl $inOptions) (not $hasPlace) }}
+    {{- fail "backup.knownHosts is empty, and an SFTP password is sent only to a known server: set it to the output of 'ssh-keyscan -p PORT HOST', once the server's administrator has confirmed those keys" }}
+  {{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -12,7 +32,7 @@ spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:
-    metadata: {{- include "quorumvault.podMetadata" (list . $labels "{}") | nindent 6 }}
+    metadata: {{- include "quorumvault.podMetadata" (list . $labels (toJson $annotations)) | nindent 6 }}
     spec:
       serviceAccountName: {{ include "quorumvault.serviceAccount" . | quote }}
       {{- include "quorumvault.pod" . | nindent 6 }}
@@ -30,6 +50,9 @@ spec:
               {{- end }}
         {{- with $backup.storageSecret }}
         - {name: storage, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
+        {{- if $backup.knownHosts }}
+        - {name: known-hosts, configMap: {name: {{ .Release.Name }}-backup}}
         {{- end }}
         {{- range $backup.extraVolumes }}
         - {{ toJson . }}
@@ -55,6 +78,9 @@ spec:
             - {name: operator, mountPath: /etc/quorumvault/vault, readOnly: true}
             {{- if $backup.storageSecret }}
             - {name: storage, mountPath: /etc/quorumvault/storage, readOnly: true}
+            {{- end }}
+            {{- if $backup.knownHosts }}
+            - {name: known-hosts, mountPath: /etc/ssh/ssh_known_hosts, subPath: ssh_known_hosts, readOnly: true}
             {{- end }}
             {{- range $backup.extraVolumeMounts }}
             - {{ toJson . }}
