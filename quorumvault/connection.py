@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from quorumvault import _arguments, _pin_names
-from quorumvault._io.token import NamedToken
+from quorumvault._io.token import NamedToken, SelfSigned
 from quorumvault._protocol.nodes import Endpoint
 from quorumvault._protocol.session import log
 from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
@@ -337,7 +337,7 @@ class ConnectionFile:
 
 
 @dataclass(frozen=True, slots=True)
-class SignedToken:
+class SignedToken(SelfSigned):
     """The token function of a connection file, which can sign for other accounts too."""
 
     file: ConnectionFile

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextvars
 import inspect
 import re
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
@@ -12,11 +14,13 @@ from typing import Final, TypeAlias
 
 from quorumvault._io.threads import in_own_thread
 from quorumvault.errors import Denied
-from quorumvault_engines.api import LARGEST_TOKEN_BYTES
+from quorumvault_engines.api import LARGEST_TOKEN_BYTES, Code
 
 Token: TypeAlias = str | Callable[[], str] | Callable[[], Awaitable[str]]
 
 _TOKEN: Final = re.compile(r"(?:[Bb]earer +)?([!-~]+)")
+_EARLY_WAKE_S: Final = 0.02
+"""A timer can end early by one tick of the clock, which is 16 ms on Windows."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -29,6 +33,22 @@ class NamedToken:
     async def __call__(self) -> str:
         """The token."""
         return await get_token(self.source)
+
+
+class SelfSigned:
+    """A token function that signs its user in anew with each token."""
+
+    __slots__ = ()
+
+
+async def await_new_sign_in(source: object, refusal: bytes) -> None:
+    """Wait until the next token counts as the later sign-in for which the vault has asked.
+
+    The vault compares sign-ins in whole seconds (state-machine.md, Sign-ins).
+    """
+    if isinstance(source, SelfSigned) and Code.SIGN_IN_REQUIRED.encode() in refusal:
+        next_second = int(time.time()) + 1
+        await asyncio.sleep(next_second - time.time() + _EARLY_WAKE_S)
 
 
 async def get_token(source: Token) -> str:
