@@ -93,7 +93,7 @@ class NamedVault:
     def _install(self, seat, site):
         site.shell(PACKAGE)
         file = self.operator.folder / f"sites/prod-seat{seat}-v1.site"
-        options = "--no-start", "--fingerprint", self._fingerprint
+        options = "--no-start", "--hsm=softhsm", "--fingerprint", self._fingerprint
         site.run(*HSM, "quorumvault", "site", "apply", file, *options)
         words = [
             f"--words-file={each}" for each in self.operator.folder.glob(f"words/seat-{seat}-*")
@@ -103,7 +103,7 @@ class NamedVault:
     def _token(self):
         now = int(time.time())
         claims = {"iss": "my-app", "aud": "prod", "sub": "olivia", "iat": now, "exp": now + 600}
-        claims |= {"device": "primary", "scope": "vault:restore vault:manage"}
+        claims |= {"auth_time": now, "device": "primary", "scope": "vault:restore vault:manage"}
         pem = (self.operator.folder / "my-app.key").read_text()
         return jwt.encode(claims, jwt.Key.load(pem, "EdDSA"))
 

@@ -106,10 +106,11 @@ class TenantTable(Struct, frozen=True, forbid_unknown_fields=True):
     refreshed token would then count as a new sign-in."""
     max_auth_age_s: Annotated[int, Meta(ge=60, le=365 * 86_400)] | None = None
     """Guessing, registering and deleting are allowed only within this many seconds of the user's
-    sign-in. This limits the harm of a [stolen token](docs/apps/tokens.md#stolen-tokens). It is off
-    by default."""
+    sign-in. This limits the harm of a [stolen token](docs/apps/tokens.md#stolen-tokens).
+    `cluster create` writes 600. A table without this key has no such limit."""
     guesses_per_sign_in: Annotated[int, Meta(ge=2, le=MAX_LIMIT)] | None = None
-    """The number of wrong guesses after which the user must sign in again. It is off by default."""
+    """The number of wrong guesses after which the user must sign in again. `cluster create`
+    writes 3. A table without this key has no such limit."""
 
 
 @dataclass(frozen=True, slots=True)

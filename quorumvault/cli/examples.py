@@ -55,6 +55,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "site files": ("quorumvault site files vault",),
     "site apply": (
         "quorumvault site apply prod-seat1-v1.site",
+        "quorumvault site apply prod-seat1-v1.site --hsm /opt/vendor/libpkcs11.so --no-start",
         "quorumvault site apply --image quorumvault:0.10.0",
         "quorumvault site apply prod-seat1-v4.site --from s3://bucket/vault",
     ),

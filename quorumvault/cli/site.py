@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from quorumvault.admin.site.hand_out import Written
     from quorumvault.admin.site.host import Host, RunningHost
     from quorumvault.admin.site.requests import Received
+    from quorumvault.admin.site.site_file import SiteFile
 
     _OwnSteps = Mapping[str, Callable[..., None]]
 
@@ -128,7 +129,21 @@ def files(directory: Annotated[Path, typer.Argument(help="The cluster directory.
     from quorumvault.admin.site import hand_out
 
     key_pair.check_clock(ClockCheck(print_warning, trusted=True), *key_pair.issued_in(directory))
-    show_written(hand_out.write(directory, every=True))
+    written = hand_out.write(directory, every=True)
+    _name_unlimited_tenants(written[0].file)
+    show_written(written)
+
+
+def _name_unlimited_tenants(file: SiteFile) -> None:
+    from quorumvault.admin.site import tenant_tables
+
+    if names := tenant_tables.without_limits(file.tables or tenant_tables.implied(file.tenants)):
+        print_message(
+            f"Warning: these files do not give {', '.join(map(repr, names))} both sign-in limits, "
+            "so one stolen token can destroy its user's key. If a tenant's tokens have auth_time, "
+            "add max_auth_age_s = 600 and guesses_per_sign_in = 3 to its table "
+            "(docs/apps/tokens.md)."
+        )
 
 
 def _show(plan: Plan, given: str | None) -> None:
@@ -172,6 +187,25 @@ def _confirm(plan: Plan, given: str | None) -> None:
             "Did the coordinator tell you the same, through another channel?",
             "get --fingerprint from the coordinator",
         )
+
+
+def _ask_for_hsm() -> str:
+    """There is no default answer, so that nobody chooses SoftHSM by accident."""
+    from quorumvault.admin.errors import InvalidInputError
+    from quorumvault.admin.site.host import HSM_STEP, hsm_module
+    from quorumvault.cli.terminal import ask, can_ask
+
+    if not can_ask():
+        raise Failure(
+            "a new machine needs an HSM, and there is no terminal to ask, so nothing was changed: "
+            f"{HSM_STEP}",
+            Exit.USAGE,
+        )
+    while True:
+        try:
+            return hsm_module(ask("Your HSM's PKCS#11 library, or 'softhsm' for a test").strip())
+        except InvalidInputError as error:
+            print_message(str(error))
 
 
 def _seat(label: str) -> int:
@@ -231,6 +265,14 @@ def apply(
     ] = None,
     fingerprint: Fingerprint = None,
     package: Package = None,
+    hsm: Annotated[
+        str | None,
+        typer.Option(
+            metavar="LIBRARY",
+            help="For a node on a new machine, instead of a question: the path of the HSM's "
+            "PKCS#11 library, or 'softhsm' for a test.",
+        ),
+    ] = None,
     url: Annotated[
         str | None,
         typer.Option("--from", metavar="URL", help="The storage of the backups, for a restore."),
@@ -261,6 +303,7 @@ def apply(
     from quorumvault.admin.directory import exclusive
     from quorumvault.admin.site import debian
     from quorumvault.admin.site.apply import Apply, Options
+    from quorumvault.admin.site.host import hsm_module
     from quorumvault.cli.vault_backup.storage import check_arguments
 
     # The restore checks these too, but only after the steps are on disk and the node has stopped.
@@ -276,6 +319,7 @@ def apply(
     options = Options(
         file=file,
         package=package,
+        hsm="" if hsm is None else hsm_module(hsm),
         backups=url,
         storage_options=storage_option or (),
         start=start,
@@ -298,6 +342,8 @@ def apply(
         print_message("Nothing was changed.")
         return
     _confirm(plan, fingerprint)
+    if plan.needs_hsm:
+        print_message(f"This will {run.choose_hsm(plan, _ask_for_hsm())}.")
     if not is_debian:
         lines = (
             f'step "{" ".join(x)}" "$@"' if x[0] in own_steps else shlex.join(x) for x in plan.steps

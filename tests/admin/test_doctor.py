@@ -29,6 +29,7 @@ from hsm.errors import ModuleMissing
 from hsm.module import get_module
 from node.config import node_toml
 from quorumvault.admin.doctor import hsm
+from quorumvault.admin.probe import ISSUER
 from quorumvault.cli import app
 from tests.support.node import node_folders
 from tests.support.node.node_toml import SOFTHSM
@@ -153,6 +154,18 @@ def test_a_healthy_node_has_no_problem_and_is_not_changed(copy):
     assert "start 1; the data directory is up to date" in findings["HSM stamp"]["found"]
     assert "9 keys are present and correct" in findings["HSM"]["found"]
     assert "; a stamp takes " in findings["HSM"]["found"]
+
+
+def test_each_tenant_of_an_app_that_lacks_a_sign_in_limit_is_named(copy):
+    age, guesses = "max_auth_age_s = 600", "guesses_per_sign_in = 3"
+    limits = {"none": "", "age": age, "guesses": guesses, "both": f"{age}\n{guesses}", ISSUER: ""}
+    key = 'alg = "EdDSA"\npublic_key_file = "tenant.pem"'
+    tables = (f'\n[[tenants]]\niss = "{iss}"\n{key}\n{each}\n' for iss, each in limits.items())
+    copy.config.write_text(copy.config.read_text() + "".join(tables))
+    _, findings = examined(copy)
+    assert bad(findings, "warn") == {"sign-in limits"}
+    assert "for 'none', 'age', 'guesses', so" in findings["sign-in limits"]["found"]
+    assert f"{age} and {guesses}" in findings["sign-in limits"]["next_step"]
 
 
 def test_the_key_of_the_hsm_is_shown_and_compared_with_a_connection_file(copy):

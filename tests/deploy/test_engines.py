@@ -202,7 +202,7 @@ def test_a_site_is_installed_from_a_saved_image(clone):
     sites = files / "sites"
     fingerprint = site_file.read(sites / install.split()[-1]).fingerprint
     words = coordinator.words(files, 1)
-    said = engine.run(f"{install.strip()} --fingerprint {fingerprint}", sites, words)
+    said = engine.run(f"{install.strip()} --fingerprint {fingerprint} --hsm softhsm", sites, words)
     assert "has the keys of seat 1" in said
     folder, node = Path("/srv/quorumvault-site"), "docker compose ps -q node"
     running = engine.run(node, folder)

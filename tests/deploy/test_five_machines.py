@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorumvault._constants import VERSION
+from quorumvault.admin.site.host import SOFTHSM
 from tests.support.deploy.builds import ENVIRONMENT, released_modules, released_package
 from tests.support.deploy.compose_stack import READY_S, SEATS
 from tests.support.deploy.coordinator import record_command
@@ -46,12 +47,12 @@ export QUORUMVAULT_CONNECTION=vault/operator/connection.json
 """
 
 
-def installation(package: Path | str) -> list[str]:
-    """The steps that create a vault, and install it on all machines."""
+def installation(package: Path | str, options: str = "") -> list[str]:
+    """The steps that create a vault, and install it on all machines with these options."""
     return [
         f"coordinator {CREATE['2. Create the keys'][0]}",
         *(f"send {each} {package}" for each in NAMES),
-        *(f"on {number} {INSTALL}\napply {number} {name}" for number, name in NAMES.items()),
+        *(f"on {each} {INSTALL}\napply {each} {name} {options}" for each, name in NAMES.items()),
     ]
 
 
@@ -61,12 +62,13 @@ def script() -> str:
         blocks(f"docs/operate/{name}.md") for name in ("replace", "certificates")
     )
     unpack, configuration, inventory = PAGE["The files"]
+    configuration = re.sub(r"/opt/vendor/[\w.]+", SOFTHSM, configuration)
     inventory = inventory.replace("quorumvault.deb", f"{ROOT}/dist/quorumvault.deb")
     request, sign, _apply = map(str.strip, certificates["Renew"])
     moved = {6 if number == 5 else number: name for number, name in NAMES.items()}
     steps = [
         REHEARSE,
-        *installation("quorumvault.deb"),
+        *installation("quorumvault.deb", "--hsm softhsm"),
         f"cp sites/prod-seat1-v1.site . && {unpack.strip()} --fingerprint $(fingerprint)",
         f"cat >> site/config/node.toml <<END\n{configuration}END",
         f'cat > site.toml <<END\nssh_config = "ssh/config"\n{inventory}END',

@@ -36,7 +36,7 @@ def install(podman: Podman, name: str, seat: int) -> str:
     """All sites are on one machine, so each listens on an address of its own."""
     podman.engine.run(f"mkdir /srv/{name}; echo ADDRESS=127.0.41.{seat} >/srv/{name}/.env")
     file = podman.folder / f"sites/prod-{name}-v1.site"
-    arguments = f"{file} --fingerprint {site_file.read(file).fingerprint}"
+    arguments = f"{file} --fingerprint {site_file.read(file).fingerprint} --hsm softhsm"
     return apply(podman, name, arguments, coordinator.words(podman.folder, seat))
 
 

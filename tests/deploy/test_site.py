@@ -40,6 +40,7 @@ from tests.support.deploy.sites import (
     MONITORING_IMAGE,
     NAME,
     NET,
+    P11_KIT,
     PAGE,
     SECOND_IMAGE,
     SERVICES,
@@ -83,7 +84,7 @@ def create(sites: Sites) -> None:
 
 def install(sites: Sites, seat: int, block: str = INSTALL, options: str = "") -> str:
     if seat == BEHIND_P11_KIT:
-        sites.apply(seat, block, f"{options} --no-start")
+        sites.apply(seat, block, f"{options} --hsm {P11_KIT} --no-start")
         sites.serve_token(seat)
     said = sites.apply(seat, block, options)
     assert f"has the keys of seat {seat}" in said
@@ -94,7 +95,8 @@ def install_at_a_terminal(sites: Sites, seat: int) -> None:
     """The first try is interrupted while the custodians type."""
     command, words = sites.with_file(seat, INSTALL), sites.words(seat).splitlines(keepends=True)
     custodians = {f"custodian {n} of 3": each for n, each in enumerate(words, start=1)}
-    first = {"[y/N]": "y\n", "custodian 1 of 3": words[0], "custodian 2 of 3": INTERRUPT}
+    first = {"[y/N]": "y\n", "'softhsm' for a test": "softhsm\n"}
+    first |= {"custodian 1 of 3": words[0], "custodian 2 of 3": INTERRUPT}
     assert "Repeat this command" in sites.at_terminal(sites.folder(seat), command, first)
     screen = sites.at_terminal(sites.folder(seat), command, dict(custodians))
     assert "It serves once 3 nodes run" in screen
@@ -425,8 +427,8 @@ def test_the_sign_in_limits_outlast_a_replacement_and_a_restore_on_new_machines(
                 assert b"the sign-in is too old" in node.getresponse().read(), seat
 
     create(sites)
-    tables, line = sites.files / "vault/tenants/tenants.toml", 'iss = "my-app"\n'
-    tables.write_text(tables.read_text().replace(line, f"{line}max_auth_age_s = 600\n"))
+    tables = sites.files / "vault/tenants/tenants.toml"
+    tables.write_text(tables.read_text().replace("max_auth_age_s = 600", "max_auth_age_s = 3600"))
     first = {seat: sites.confirmed(seat, INSTALL, "--no-start") for seat in SEATS}
     sites.coordinator(*blocks("docs/operate/configure.md")["Change the tenants"])
     for seat in SEATS:
@@ -492,6 +494,7 @@ def test_bad_input_is_named_and_changes_nothing(sites):
     refused(APPLY, "QUORUMVAULT_SITE=FOLDER after sudo")
     refused(APPLY.removeprefix("sudo "), "this needs root")
     refused(sites.with_file(1, INSTALL), "--fingerprint")
+    refused(sites.confirmed(1, INSTALL).replace("--hsm softhsm", ""), "add --hsm")
     sites.apply(1, INSTALL, "--no-start")
     refused(sites.with_file(2, INSTALL), "is for seat 2")
     sites.configure(1, "module", "/opt/vendor/library.so")
@@ -659,7 +662,8 @@ def test_a_site_opens_the_data_directory_and_the_token_of_0_3(sites):
         sites.coordinator("install -D tenant/public.pem cluster/tenants/my-app.pem")
         said = sites.coordinator("quorumvault site files cluster")
         file = next(old.glob("sites/*-seat1-v1.site"))
-        sites.at(1, f"{APPLY.strip()} {file} --fingerprint {said.split()[-1]} --no-start")
+        options = f"--fingerprint {said.split()[-1]} --hsm softhsm --no-start"
+        sites.at(1, f"{APPLY.strip()} {file} {options}")
         sites.configure(1, "token_label", "seat-1")
         sites.as_root(
             1,

@@ -16,6 +16,7 @@ from node.api import sign_in
 from node.api.key_sets import REFRESH_S
 from node.api.tokens import Scope
 from quorumvault.admin.create import create_cluster
+from quorumvault.admin.site.tenant_tables import SIGN_IN_LIMITS
 from tests.support import ROOT
 from tests.support.cluster.table_cluster import place
 from tests.support.node.issuer import jwk
@@ -137,10 +138,14 @@ async def test_accounts_are_kept_when_the_issuer_url_changes(documented):
     assert moved == {documented.account(old)} == {("https://old.example.com", "al")}
 
 
-def test_every_table_has_the_sign_in_limits_except_that_for_apple():
-    limits = {"max_auth_age_s", "guesses_per_sign_in"}
-    without = [each["iss"] for each in tomllib.loads(TABLES)["tenants"] if limits - each.keys()]
-    assert without == [APPLE["iss"]]
+def test_every_table_of_the_manual_has_a_name_and_the_sign_in_limits_of_a_new_tenant():
+    text = "".join(each.read_text() for each in (ROOT / "docs").rglob("*.md"))
+    samples = re.findall(r"(?ms)^\[\[tenants\]\]$.*?(?=^```)", text)
+    tables = [table for each in samples for table in tomllib.loads(each)["tenants"]]
+    assert len(tables) > TABLES.count("[[tenants]]")
+    for table in tables:
+        assert "name" in table
+        assert SIGN_IN_LIMITS.items() <= table.items()
 
 
 async def test_another_client_of_a_keycloak_realm_gets_no_access_through_roles(documented):

@@ -15,7 +15,8 @@ from pathlib import Path
 import jwt
 import pytest
 
-from quorumvault import Vault
+from quorumvault import Vault, WrongPassword
+from quorumvault.admin.site.tenant_tables import SIGN_IN_LIMITS
 from quorumvault_engines.events import parse_secret
 from tests.support import ROOT
 from tests.support.docs.pages import blocks
@@ -46,14 +47,29 @@ def state_seen_with(token: str, vault) -> str:
 
 @pytest.fixture
 def vault(shared_vault, tmp_path, monkeypatch):
-    """The working directory is that of a reader who has started the demo."""
+    """The working directory is that of a reader who has started the demo.
+
+    Unlike the demo's tenant, this one has the sign-in limits of a real vault.
+    """
     monkeypatch.chdir(tmp_path)
     connection = shared_vault.connection
     connection["tenant"]["iss"] = TENANT
     Path("connection.json").write_text(json.dumps(connection))
     Path(".venv").symlink_to(sys.prefix)
-    with subscribed(shared_vault, {TENANT: ""}):
+    limits = "".join(f"{key} = {value}\n" for key, value in SIGN_IN_LIMITS.items())
+    with subscribed(shared_vault, {TENANT: limits}):
         yield shared_vault
+
+
+def test_tokens_from_a_connection_file_make_every_guess_despite_the_sign_in_limits(vault):
+    """Without Argon2id, several guesses fall into the second of one `auth_time`."""
+    options = {"state_file": None, "hazmat_identity_ksf": True}
+    with Vault.from_connection("connection.json", "hasty", **options) as account:
+        account.register("correct horse battery staple")
+        for left in reversed(range(account.status().guesses_remaining)):
+            with pytest.raises(WrongPassword) as raised:
+                account.recover("a wrong password")
+            assert raised.value.remaining == left
 
 
 @pytest.mark.gate

@@ -149,6 +149,7 @@ class Machines:
             "apply",
             path,
             "--no-start",
+            "--hsm=softhsm",
             *options,
             "--fingerprint",
             site_file.read(path).fingerprint,

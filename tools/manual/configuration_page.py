@@ -25,7 +25,7 @@ cluster_file = "cluster.json"
 data_dir = "data"
 
 [hsm]
-module = "/usr/lib/softhsm/libsofthsm2.so"
+module = "/opt/vendor/libpkcs11.so"
 token_label = "seat-1"
 pin_file = "pin"
 
@@ -41,9 +41,12 @@ admin = "127.0.0.1:9443"
 ops = "127.0.0.1:9090"
 
 [[tenants]]
+name = "my-app"
 iss = "my-app"
 alg = "EdDSA"
 public_key_file = "my-app.pem"
+max_auth_age_s = 600
+guesses_per_sign_in = 3
 """
 _HEAD: Final = """# Configuration
 
@@ -55,7 +58,7 @@ and the grace period are not settings, because `quorumvault cluster create` fixe
 
 ## node.toml
 
-This is the smallest complete file:
+This file has every required key, and the name and the sign-in limits that a tenant should have:
 
 ```toml
 {example}```

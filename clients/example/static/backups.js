@@ -147,6 +147,7 @@ export function explain(error) {
   if (error instanceof sdk.ExhaustedError || error instanceof sdk.LockedError) {
     return "All guesses are used. No password can open this backup any more.";
   }
+  if (error instanceof sdk.SignInRequiredError) return "Sign in again, and then repeat this step.";
   if (error instanceof sdk.UnavailableError) {
     const cost = error.charged === "no" ? "" : " The same password then costs no further guess.";
     // The time also runs out if the app's own server or the worker hangs.

@@ -67,6 +67,7 @@ def examine_node(
         findings.append(judge.ok("cluster file", found))
         findings += _examine_member(config, cluster, listed_keys)
         findings += tenants.examine(config.tenants, cluster.name, token)
+        findings += tenants.sign_in_limits(config.tenants)
         findings += _examine_account_names(config)
     findings += judge.machine(gather.machine(), files_needed(config.limits.client_connections))
     valid = judge.ok("configuration", f"{path}: every key is known and valid")

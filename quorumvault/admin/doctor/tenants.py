@@ -1,4 +1,4 @@
-"""Checks the keys of the tenants, and a sample token, with the code that a node uses.
+"""Checks the tenants' keys and limits, and a sample token, with the code that a node uses.
 
 A token is a secret, and its account is private (I11). So findings show only the token's algorithm,
 key id, issuer, audience and lifetime, and the names of its claims.
@@ -21,6 +21,7 @@ from node.config.tenants import KeySetUrl
 from node.monitoring.untrusted import cut
 from node.problems import Problem
 from quorumvault.admin.doctor.judge import fail, ok, warn
+from quorumvault.admin.probe import ISSUER
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
     from quorumvault.admin.doctor.facts import Finding
 
 SAMPLE: Final = "sample token"
+_WITHOUT_USERS: Final = (ISSUER, "demo")
+"""The tenant of the probe, and that of the demo and the stack."""
 
 
 def examine(
@@ -45,6 +48,27 @@ def examine(
     if token is not None:
         findings += _sample(token, tenants, vault_name, fetched, clock())
     return findings
+
+
+def sign_in_limits(tenants: Sequence[Tenant]) -> list[Finding]:
+    """Name the tenants that lack one of the two limits."""
+    names = dict.fromkeys(
+        each.name
+        for each in tenants
+        if each.name not in _WITHOUT_USERS
+        and not (each.limits.max_auth_age_s and each.limits.guesses_per_sign_in)
+    )
+    if not names:
+        return []
+    found = (
+        f"one or both are missing for {', '.join(map(repr, names))}, so one stolen token can "
+        "destroy its user's key"
+    )
+    step = (
+        "check with --token-file that the tenant's tokens have auth_time, and add "
+        "max_auth_age_s = 600 and guesses_per_sign_in = 3 to its table (docs/apps/tokens.md)"
+    )
+    return [warn("sign-in limits", found, step)]
 
 
 def _fetch(source: KeySetUrl, clock: Callable[[], float]) -> Fetched:

@@ -124,16 +124,11 @@ peer = {json.dumps(_listen_address(entry.peer))}
 admin = {json.dumps(_listen_address(entry.admin))}
 ops = {json.dumps(_listen_address(entry.ops))}
 
-# Fill in as on the other nodes: the HSM, and the issuers of tokens.
+# Fill in this site's HSM, and copy all [[tenants]] from another node, without a change.
 #[hsm]
-#module = "/usr/lib/softhsm/libsofthsm2.so"
+#module = "/opt/vendor/libpkcs11.so"
 #token_label = "seat-{entry.seat}"
 #pin_file = "pin"
-#
-#[[tenants]]
-#iss = "my-app"
-#alg = "EdDSA"
-#public_key_file = "my-app.pem"
 """
 
 

@@ -41,7 +41,7 @@ from quorumvault.admin.site import (
     tenant_tables,
 )
 from quorumvault.admin.site.changes import refusal
-from quorumvault.admin.site.host import NODE_HOME
+from quorumvault.admin.site.host import NODE_HOME, SOFTHSM, TOKEN_LABEL
 from quorumvault.admin.site.layout import content, put
 from quorumvault.admin.site.site_file import SERVICES
 from quorumvault_engines.inputs.files import read_toml
@@ -67,6 +67,8 @@ class Options:
 
     file: Path | None = None
     package: Path | None = None
+    hsm: str = ""
+    """The PKCS#11 library that the operator has chosen."""
     backups: str | None = None
     storage_options: Sequence[str] = ()
     start: bool = True
@@ -85,6 +87,8 @@ class Plan:
     fingerprint: str = ""
     """That of the site file, or else of the last one that the machine has applied."""
     needs_confirmation: bool = False
+    needs_hsm: bool = False
+    """Whether the operator has yet to choose the HSM, for `Apply.choose_hsm`."""
 
     def add(self, line: str, *steps: Step) -> None:
         """Append steps, and the line that explains them."""
@@ -128,9 +132,11 @@ def plan_files(found: Changes) -> Plan:
     return plan
 
 
-def write_files(host: Host, found: Changes, path: Path, report: Callable[[str], None]) -> None:
+def write_files(
+    host: Host, found: Changes, path: Path, report: Callable[[str], None], hsm: str = ""
+) -> None:
     """Make the changes. The secrets move out of the site file, so no copy of them is left over."""
-    changes.write(host, found)
+    changes.write(host, found, hsm)
     if (public := found.file.without_secrets()) != found.file:
         try:
             # A container may have only this file and not its folder, so it cannot be renamed.
@@ -212,6 +218,7 @@ class Apply:
             self._require_given_up(survey)
             plan.steps.append(("stop_node",))
         plan.steps.append(_write_step(found))
+        self._plan_hsm(plan, is_needed=bool(found and found.needs_hsm))
         if found and not (found.file.is_for_founder or self._node.settings.exists()):
             plan.add(
                 "warning: the new node.toml has no [[subscriptions]], [[sinks]] or [clients]. If "
@@ -241,6 +248,30 @@ class Apply:
         has_served = survey and survey.own.is_ready and not is_new
         plan.steps.append(("finish", "serving") if has_served else ("finish",))
 
+    def _plan_hsm(self, plan: Plan, *, is_needed: bool) -> None:
+        chosen = self._options.hsm
+        if is_needed and chosen:
+            plan.add(self.choose_hsm(plan, chosen))
+        elif is_needed:
+            plan.add("ask which HSM keeps the seat's keys")
+            plan.needs_hsm = True
+        elif chosen and chosen != self._settings().get("hsm.module"):
+            raise refusal(
+                f"--hsm only chooses the HSM of a new machine, and {self._node.settings} does not "
+                f'have module = "{chosen}" under [hsm]',
+                "write that line there if the node is to use it, or leave out --hsm",
+            )
+
+    def choose_hsm(self, plan: Plan, module: str) -> str:
+        """Make the plan write this PKCS#11 library into node.toml, and return a line for it."""
+        plan.steps = [(*each, module) if each[0] == "write" else each for each in plan.steps]
+        if module == SOFTHSM:
+            return "keep the seat's keys in SoftHSM, which is only for tests"
+        return (
+            f"keep the seat's keys in the token {TOKEN_LABEL!r} of {module}. Before the node can "
+            f"start, initialise that token, and write its PIN to {self._host.secrets / 'pin'}"
+        )
+
     def _plan_first_start(self, plan: Plan, cluster: ClusterFile) -> None:
         is_founder = plan.identity.node in cluster.founders()
         source = self._backup_options(cluster) if cluster.epoch and is_founder else []
@@ -250,8 +281,6 @@ class Apply:
             ("stop_node",),
             ("instead_of_node", "provision", "--resume", *source, *consent),
         )
-        if not self._node.settings.exists():
-            plan.add("keep those keys in SoftHSM. For a real HSM, begin with --no-start")
         if source:
             plan.add("load the backup", ("instead_of_node", "restore", *source))
         elif is_founder:
@@ -272,10 +301,11 @@ class Apply:
             url = f"{NODE_HOME}/{backup_copy.NAME}"
         return [f"--from={url}", *(f"--storage-option={x}" for x in self._options.storage_options)]
 
-    def write(self, planned: str = "") -> None:
+    def write(self, planned: str = "", hsm: str = "") -> None:
         """Write the vault's files. A running node is not affected yet.
 
-        `planned` is the digest of the site file that the operator has confirmed.
+        `planned` is the digest of the site file that the operator has confirmed, and `hsm` the
+        PKCS#11 library that the operator has chosen.
         """
         host, options = self._host, self._options
         if options.file:
@@ -287,7 +317,7 @@ class Apply:
                 )
             if found.kind != "update" and local_node.is_locked(self._node.home / "data"):
                 raise refusal("the old node still runs", "stop it, and repeat this command")
-            write_files(host, found, options.file, self._report)
+            write_files(host, found, options.file, self._report, hsm)
         identity = require_installed(host).identity
         host.repair(identity.seat)
         if identity.epoch and options.backups and backup_copy.is_folder(options.backups):

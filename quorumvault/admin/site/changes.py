@@ -21,6 +21,8 @@ Tables or keys that were edited on the machine are refused, even without a new f
 no tables, the machine keeps its own, and warns if their keys differ from the file's. If neither has
 tables, a founding node's first installation gives each key a table without sign-in limits, and no
 other node is started.
+
+A new node on a machine without node.toml needs the operator's choice of an HSM.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ from quorumvault.admin.errors import ConflictError, InvalidInputError, translati
 from quorumvault.admin.seats import HSM_ERRORS, seat_of
 from quorumvault.admin.site import installed, tenant_tables
 from quorumvault.admin.site.hand_out import SERVICES_OPERATOR
-from quorumvault.admin.site.host import RunningHost
+from quorumvault.admin.site.host import HSM_STEP, RunningHost
 from quorumvault.admin.site.installed import Identity, Record
 from quorumvault.admin.site.layout import content
 from quorumvault.admin.site.site_file import SERVICES, machine_name
@@ -91,6 +93,8 @@ class Changes:
     pair: Issued | None
     tables: list[Table]
     """The tenants' tables to write into node.toml; empty if it keeps what it has."""
+    needs_hsm: bool
+    """Whether the machine gets its first node.toml, and with it an `[hsm]` table."""
 
     @property
     def identity(self) -> Identity:
@@ -189,18 +193,20 @@ def compare(host: Host, file: SiteFile, name: Path, package: Path | None) -> Cha
         for files in (_public_files(file, name, layout, before), secret)
     )
     tables = _tables(host, file, layout, before) if file.entry else []
-    found = Changes(file, kind, before, layout, public, secret, pair, tables)
+    is_new_node = is_new and file.entry is not None and isinstance(host, RunningHost)
+    needs_hsm = is_new_node and not layout.settings.exists()
+    found = Changes(file, kind, before, layout, public, secret, pair, tables, needs_hsm)
     if file.tables and found.kept_keys:
         raise _own_tenants(f"the key {found.kept_keys[0]}")
     return found
 
 
 def _tables(host: Host, file: SiteFile, layout: Layout, before: Record | None) -> list[Table]:
-    """Return the tables to write. They are made up only for a new vault, which has none yet."""
+    """Return the tables to write. They are made up only for a founding node that has none yet."""
     if not file.tables:
         is_first_day = before is None and file.is_for_founder
         needs_some = isinstance(host, RunningHost) and not tenant_tables.read(layout.settings)
-        return tenant_tables.first(file.tenants) if is_first_day and needs_some else []
+        return tenant_tables.implied(file.tenants) if is_first_day and needs_some else []
     own = tenant_tables.read(layout.settings)
     if tenant_tables.are_equal(own, file.tables):
         return []
@@ -365,8 +371,13 @@ def _has_newer_certificate(file: SiteFile, before: Record, path: Path) -> bool:
     return key_pair.is_current(offered, key_pair.certificate(path), path.stat().st_mtime)
 
 
-def write(host: Host, changes: Changes) -> None:
-    """Make the changes. For a replacement or a restore, the caller has stopped the old node."""
+def write(host: Host, changes: Changes, hsm: str) -> None:
+    """Make the changes. For a replacement or a restore, the caller has stopped the old node.
+
+    `hsm` is the PKCS#11 library for a new node.toml.
+    """
+    if changes.needs_hsm and not hsm:
+        raise refusal(f"{changes.layout.settings} is missing, and no HSM is chosen", HSM_STEP)
     layout, record = changes.layout, changes.before
     if record and changes.needs_restart:
         record = replace(record, started="")
@@ -380,7 +391,7 @@ def write(host: Host, changes: Changes) -> None:
     if changes.pair:
         _put_pair(layout, changes.pair)
     if record is None:
-        host.configure(changes.file)
+        host.configure(changes.file, hsm)
     file, public = changes.file, dict(changes.public)
     if changes.tables:
         settings = layout.settings

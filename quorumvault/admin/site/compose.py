@@ -168,7 +168,7 @@ class ComposeHost(RunningHost):
         """The name that `quorumvault-local provision` tries first."""
         return f"seat-{seat}.package"
 
-    def configure(self, file: SiteFile) -> None:
+    def configure(self, file: SiteFile, hsm: str) -> None:
         """Set the node's id, and write a node.toml if there is none.
 
         Only a new machine gets IPv6, because the firewall of another may not cover it.
@@ -181,7 +181,7 @@ class ComposeHost(RunningHost):
             node = {"QUORUMVAULT_NODE_ID": str(file.entry.id)}
             put(self._env.path, self._env.with_values(node), 0o600)
             if not (path := self.folder / "config/node.toml").exists():
-                put(path, (_NODE_TOML + hsm_table("/run/secrets/pin")).encode())
+                put(path, (_NODE_TOML + hsm_table(hsm, "/run/secrets/pin")).encode())
 
     def repair(self, seat: int) -> None:
         """Also write a missing Compose file, without which nothing can be validated."""

@@ -150,7 +150,7 @@ class DebianHost(RunningHost):
             owned={operator: 0o755},
         )
 
-    def configure(self, file: SiteFile) -> None:
+    def configure(self, file: SiteFile, hsm: str) -> None:
         """Write a node.toml, or set the node's id in the one that exists."""
         if file.entry is None:
             self._configure_probe(file)
@@ -161,7 +161,7 @@ class DebianHost(RunningHost):
             lines = [f"node_id = {file.entry.id}", rest]
         else:
             lines = [*generated_settings(file.entry, listen=True), ""]
-            lines.append(hsm_table(PIN_FILE))
+            lines.append(hsm_table(hsm, PIN_FILE))
         put(path, "\n".join(lines).encode())
 
     def _configure_probe(self, file: SiteFile) -> None:

@@ -52,7 +52,8 @@ SIGNING_KEY_NAME: Final = "sites.key"
 SERVICES_OPERATOR: Final = "services"
 """The operator's name in the backup service's certificate, and the folder of a new pair for it."""
 _TABLES_HEAD: Final = """\
-# The tenants of all nodes. docs/apps/tokens.md has the table for your app, with the sign-in limits.
+# The tenants of all nodes (docs/apps/tokens.md). Never change a name: it is part of each account.
+# The sign-in limits need the claim auth_time in the tenant's tokens.
 # After a change, run 'quorumvault site files' and hand out the files.
 
 """

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.membership.cluster_file import split_address
 from cluster.transport.names import is_address
+from quorumvault.admin.errors import InvalidInputError
 from quorumvault.admin.site.layout import Layout
 from quorumvault.admin.site.site_file import SERVICES
 
@@ -18,6 +20,11 @@ if TYPE_CHECKING:
     from quorumvault.admin.site.site_file import SiteFile
 
 SOFTHSM: Final = "/usr/lib/softhsm/libsofthsm2.so"
+HSM_STEP: Final = (
+    "add --hsm with the path of your HSM's PKCS#11 library, or --hsm softhsm for a test "
+    "(docs/operate/hsm.md)"
+)
+TOKEN_LABEL: Final = "vault"  # noqa: S105 - the name of an HSM token
 NODE_HOME: Final = "/var/lib/quorumvault"
 """Where the node itself sees `Layout.home`, in a container too."""
 NODE: Final = "node"
@@ -80,8 +87,11 @@ class Host:
         """The name of the seat package in `Layout.home`."""
         return "seat.package"
 
-    def configure(self, file: SiteFile) -> None:
-        """Write the settings for a new node or new services, and keep those of the operator."""
+    def configure(self, file: SiteFile, hsm: str) -> None:
+        """Write the settings for a new node or new services, and keep those of the operator.
+
+        `hsm` is the PKCS#11 library for a new node.toml.
+        """
 
 
 class RunningHost(Host, ABC):
@@ -131,6 +141,18 @@ def may_use_ipv6(*nodes: NodeEntry) -> bool:
     return any(":" in host or not is_address(host) for host in hosts)
 
 
-def hsm_table(pin_file: str) -> str:
+def hsm_module(choice: str) -> str:
+    """The PKCS#11 library that an operator has chosen. It needs no quoting in TOML or in a step."""
+    if choice.lower() == "softhsm":
+        return SOFTHSM
+    if not re.fullmatch(r"(/[\w.+@=,:~-]+)+", choice, re.ASCII):
+        raise InvalidInputError(
+            f"{choice!r} names no HSM: give 'softhsm', or the absolute path of a PKCS#11 library. "
+            "If that path has spaces or other special characters, give a link to it"
+        )
+    return choice
+
+
+def hsm_table(module: str, pin_file: str) -> str:
     """The table `[hsm]` of a new node.toml."""
-    return f'[hsm]\nmodule = "{SOFTHSM}"\ntoken_label = "vault"\npin_file = "{pin_file}"\n'
+    return f'[hsm]\nmodule = "{module}"\ntoken_label = "{TOKEN_LABEL}"\npin_file = "{pin_file}"\n'

@@ -31,17 +31,36 @@ SOURCE: Final = "tenants/tenants.toml"
 """The coordinator's tables, in the cluster directory."""
 PROBE: Final = "probe"
 """The name of the probe's key among the tenants' keys."""
+SIGN_IN_LIMITS: Final[Table] = {"max_auth_age_s": 600, "guesses_per_sign_in": 3}
+"""What a new tenant gets (tokens.md, Stolen tokens)."""
 _NOTE: Final = f"# Do not edit this table. The coordinator changes it in {SOURCE}.\n"
 _TABLE: Final = r"(?m)^[ \t]*\[\[ *tenants *\]\].*\n(?:(?:[ \t]*(?:#.*)?\n)*[ \t]*[^\s\[#].*\n)*"
 """A table up to its last key. Later comments belong to whatever follows."""
 
 
 def first(names: Iterable[str]) -> list[Table]:
-    """The tables of a new vault, for these Ed25519 keys. They have no sign-in limits."""
+    """The tables of a new vault, for these Ed25519 keys. The probe's guards no user's key."""
+    return [
+        each if each["iss"] == ISSUER else {"name": each["iss"], **each, **SIGN_IN_LIMITS}
+        for each in implied(names)
+    ]
+
+
+def implied(names: Iterable[str]) -> list[Table]:
+    """The tables for which the keys of a site file without tables stand.
+
+    They have no sign-in limits, because other nodes may serve these tenants already.
+    """
     return [
         {"iss": ISSUER if name == PROBE else name, "alg": "EdDSA", "public_key_file": f"{name}.pem"}
         for name in names
     ]
+
+
+def without_limits(tables: Iterable[Table]) -> list[str]:
+    """The names of the apps' tenants that lack a sign-in limit."""
+    lacking = (each for each in tables if each["iss"] != ISSUER and SIGN_IN_LIMITS.keys() - each)
+    return list(dict.fromkeys(str(each.get("name", each["iss"])) for each in lacking))
 
 
 def key_files(tables: Iterable[Table]) -> dict[str, str]:
@@ -99,8 +118,7 @@ def replaced(path: Path, tables: Sequence[Table], *, are_shared: bool) -> bytes:
 def describe(tables: Sequence[Table]) -> Iterator[str]:
     """A line of a plan for each issuer of the apps' tokens."""
     for table in tables:
-        names = ("max_auth_age_s", "guesses_per_sign_in")
-        limits = " and ".join(f"{name} = {table[name]}" for name in names if name in table)
+        limits = " and ".join(f"{name} = {table[name]}" for name in SIGN_IN_LIMITS if name in table)
         if table["iss"] != ISSUER:
             how = f"with {limits}" if limits else "WITHOUT sign-in limits"
             yield printable(f"accept the tokens of {_value(table['iss'])} {how}")

@@ -303,6 +303,7 @@ def test_the_step_for_the_script_carries_the_confirmed_file(machine, monkeypatch
         monkeypatch.setenv(f"SITE_{name}", "machine")
     monkeypatch.setattr(os, "umask", lambda mask: mask)
     words = ("site", "apply", file_of(1), "--fingerprint", site_file.read(file_of(1)).fingerprint)
+    words += ("--hsm=softhsm",)
     assert command(*words)[0] == 0
     monkeypatch.setenv("SITE_STEP", shlex.split(Path("machine/.steps").read_text())[1])
     assert command(*words)[0] == 0

@@ -101,6 +101,14 @@ def test_a_path_that_the_container_cannot_have_is_named_and_hides_none_of_its_fi
     assert done.stdout.count("--mount") == 1
 
 
+@pytest.mark.parametrize("option", ["--hsm /usr/lib/absent.so", "--hsm=/usr/lib/absent.so"])
+def test_the_hsms_library_is_not_looked_for_on_the_host(option):
+    done = run("site", "apply", "--help", *option.split(), "/usr/lib/other.so")
+    assert re.findall(r"container, which cannot reach (\S+)\.", done.stderr) == [
+        "/usr/lib/other.so"
+    ]
+
+
 @pytest.mark.parametrize(
     ("words", "program", "info", "name"),
     [

@@ -7,12 +7,13 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from msgspec.structs import replace
 
 from node.config.tenants import SignInLimits, TenantTable, resolve_tenants
 from quorumvault.admin.errors import AdminError, InvalidInputError
 from quorumvault.admin.site import hand_out, site_file, tenant_tables
 from quorumvault.admin.site.apply import Apply, Options
-from quorumvault_engines.inputs.keys import read_public_key
+from quorumvault_engines.inputs.keys import read_private_key, read_public_key
 from tests.support.deploy.site_folders import (
     VAULT,
     command,
@@ -63,6 +64,15 @@ on_both = pytest.mark.parametrize("machine", [compose_host, debian_host], indire
 new_nodes = pytest.mark.parametrize("task", [lambda: replace_node(1), restore_vault])
 
 
+@pytest.fixture(autouse=True)
+def _without_limits(_folder):
+    """A vault whose tenant has neither a name nor limits, as earlier releases have created it."""
+    SOURCE.write_text(tenant_tables.as_toml(tenant_tables.implied(("my-app", "probe"))))
+    key = read_private_key(VAULT / hand_out.SIGNING_KEY_NAME, "key")
+    file = replace(site_file.read(file_of(1)), tables=tenant_tables.read(SOURCE))
+    file_of(1).write_bytes(site_file.encode(file.signed_with(key)))
+
+
 def limit(path):
     path.write_text(path.read_text().replace(KEY, KEY + LIMITS))
 
@@ -102,6 +112,37 @@ def without_tables():
     fields = {name: getattr(first, name) for name in first.__struct_fields__[:-3]}
     file_of(1).write_bytes(site_file.encode(site_file.SiteFile(**fields)))
     return tables
+
+
+@on_both
+def test_a_new_vaults_tenant_has_a_name_and_both_limits_and_the_probe_has_none(machine, ceremonies):
+    machine.apply(shutil.copy(ceremonies[0] / file_of(1), Path("new.site")))
+    app, _probe = tenant_tables.read(settings(machine))
+    assert app["name"] == app["iss"] == "my-app"
+    limits = {name: each.limits for name, each in tenants(settings(machine)).items()}
+    assert limits == {"my-app": SignInLimits(600, 3), "quorumvault-probe": SignInLimits()}
+
+
+@on_both
+@pytest.mark.parametrize("has_tables", [True, False])
+def test_an_existing_tenant_gets_no_limits_on_a_new_machine(machine, request, has_tables):
+    if not has_tables:
+        request.getfixturevalue("without_tables")
+    machine.apply(file_of(1))
+    table = {"iss": "my-app", "alg": "EdDSA", "public_key_file": "my-app.pem"}
+    assert tenant_tables.read(settings(machine))[0] == table
+
+
+@pytest.mark.parametrize("limits", [None, "", *LIMITS.splitlines(keepends=True), LIMITS])
+def test_site_files_names_a_tenant_that_lacks_a_limit(limits):
+    if limits is None:
+        SOURCE.unlink()
+    else:
+        SOURCE.write_text(SOURCE.read_text().replace(KEY, KEY + limits))
+    code, said = command("site", "files", VAULT)
+    assert code == 0
+    assert ("do not give 'my-app' both sign-in limits" in said) == (limits != LIMITS)
+    assert ("sign-in limits" in said) == (limits != LIMITS)
 
 
 @pytest.mark.slow

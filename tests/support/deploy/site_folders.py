@@ -18,6 +18,7 @@ from quorumvault.admin.restore import next_life
 from quorumvault.admin.site import compose, debian, hand_out, site_file
 from quorumvault.admin.site.apply import Apply, Options
 from quorumvault.admin.site.compose_view import ComposeView
+from quorumvault.admin.site.host import SOFTHSM
 from quorumvault.cli import app
 from quorumvault.cli.exits import Failure
 
@@ -103,6 +104,8 @@ class Machine:
 
     def apply(self, file: Path | None = None, *, stop_before: str = "", **options) -> list[str]:
         """Apply a site file, and return the names of the steps that were carried out."""
+        if not self.host.node_layout().settings.exists():
+            options.setdefault("hsm", SOFTHSM)
         run = Apply(self.host, Options(file=file, **options), print)
         plan, done = run.plan(), []
         for name, *arguments in plan.steps:

@@ -40,6 +40,7 @@ SERVICES = 6
 """The number of the machine with the probe and the backup service."""
 HSM = f"{NAME}-hsm"
 """A container that stands for a host's `p11-kit server`."""
+P11_KIT = "/usr/lib/p11-kit-client.so"
 BESIDE_NODE, INSTEAD_OF_NODE, LOG, START = re.findall(
     r"`([^`]*docker compose[^`]*)`", (ROOT / "docs/reference/local.md").read_text()
 )
@@ -148,8 +149,12 @@ class Sites:
         return re.sub(r"\S+\.site", str(self.file(number)), block.splitlines()[-1])
 
     def confirmed(self, number: int, block: str, options: str = "") -> str:
-        """Return the command of `with_file` with `--fingerprint`, so that it needs no terminal."""
+        """Return the command of `with_file` with the options that it needs without a terminal."""
         fingerprint = site_file.read(self.file(number)).fingerprint
+        is_new = number != SERVICES and not (self.folder(number) / "config/node.toml").exists()
+        # The last release does not ask for the HSM.
+        if is_new and self.image == IMAGE and "site apply" in block and "--hsm" not in options:
+            options += " --hsm softhsm"
         return f"{self.with_file(number, block)} --fingerprint {fingerprint} {options}"
 
     def apply(self, number: int, block: str, options: str = "", *, succeeds: bool = True) -> str:
@@ -200,7 +205,6 @@ class Sites:
         (override,) = PAGE["Connect an HSM"]
         override = override.replace("- /run/p11-kit", f"- {sockets}")
         (self.folder(seat) / "docker-compose.override.yml").write_text(override)
-        self.configure(seat, "module", "/usr/lib/p11-kit-client.so")
         (self.folder(seat) / "seat/secrets/pin").write_text(pin)
 
     def configure(self, seat: int, key: str, value: str) -> None:
