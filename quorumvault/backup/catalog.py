@@ -484,7 +484,8 @@ def _explain_absence(storage: Storage, folders: list[KeyFolder], own: list[Keys]
         raise WrongKey(
             f"{storage.safe_url} holds a backup, but of another key: check that the account,"
             " the digits and the storage belong together. If another device has made a new key,"
-            " recover that one"
+            " recover that one. If this storage has had no backup since a new key was made, use the"
+            " old key's 64 digits"
         )
     check_level(storage, folders)
     message = f"{storage.safe_url} holds no complete backup: check its address, and that its disk"

@@ -361,23 +361,29 @@ class Backup:
         """
         return self._parts.manager.check_password(password_bytes(password))
 
-    def recover_with_password(self, password: str | bytes) -> Status:
+    def recover_with_password(self, password: str | bytes, *, link_keys: bool = False) -> Status:
         """Recover the key from the vault; then `restore` and `create` work on this device.
 
         Guesses are counted as in `Vault.recover`, which also lists the vault's errors. On a device
         that already has the key, the call tests the password. If another device has replaced the
         key, this device gets the new key and continues its backups.
 
+        Args:
+            password: as the user typed it.
+            link_keys: take the vault's key even if this storage does not show that it has replaced
+                this device's key. The vault's key then opens this device's backups here too. Set it
+                only if the user agrees, after an error with the remedy `link-keys`.
+
         Raises:
             WrongKey: the password is right, but the storage holds only backups of other keys.
-            AlreadyEnabled: this device uses digits, or already has a different key that opens
-                backups in the storage.
+            AlreadyEnabled: this device uses digits, or has backups under a different key.
             KeyReplaced: the recovered key was replaced because it leaked; its backups were erased.
 
         """
         secret = password_bytes(password)
+        link_keys = _arguments.flag(link_keys, "link_keys")
         with self._parts.device.locked():
-            recover.with_password(self._parts, password, secret)
+            recover.with_password(self._parts, password, secret, link_keys=link_keys)
         return self.status()
 
     def recover_with_digits(self, text: str) -> Status:
@@ -462,6 +468,8 @@ class Backup:
         password: str | bytes | None = None,
         digits: str | None = None,
         leaked: bool = False,
+        old_digits: str | None = None,
+        no_other_storage: bool = False,
         check_strength: bool = True,
         hints: Sequence[str] = (),
         exclude: Sequence[str] = (),
@@ -478,8 +486,13 @@ class Backup:
         Otherwise give the `digits` from `make_digits`, as the user typed them back. The old
         password or digits stay valid until the new backup is complete.
 
-        Both the old and the new key open the older backups, which expire as usual. Other devices
-        keep backing up, and are told to recover the new key.
+        In this storage, both the old and the new key open the older backups, which expire as usual.
+        Other devices keep backing up, and are told to recover the new key.
+
+        Other disks and storages open only with the old key's digits until their next backup under
+        the new key. Tell the user so. With `password`, give `old_digits`, which are the digits from
+        `show_digits` as the user typed them back. Or set `no_other_storage`, if the user says that
+        there is no such storage to keep. With `leaked` you need neither.
 
         Set `leaked` if somebody may know the old key. This erases the backups of all devices under
         that key and earlier keys. Other devices then cannot back up until they have the new key.
@@ -487,7 +500,8 @@ class Backup:
         The other arguments and errors are those of `create` and `enable_with_password`.
 
         Raises:
-            ValueError: you gave a password where digits are needed, or the reverse.
+            ValueError: you gave a password where digits are needed, or the reverse; or you gave
+                neither `old_digits` nor `no_other_storage` where one is needed.
             KeyReplaced: another device has already made a new key.
             MistypedDigits: ask the user again.
 
@@ -505,6 +519,10 @@ class Backup:
                 secret=secret,
                 digits=digits,
                 leaked=_arguments.flag(leaked, "leaked"),
+                old_digits=None
+                if old_digits is None
+                else _arguments.text(old_digits, "old_digits"),
+                no_other_storage=_arguments.flag(no_other_storage, "no_other_storage"),
             )
 
     def list(self) -> builtins.list[Summary]:

@@ -51,6 +51,7 @@ class Remedy:
         restore-missing, skip-existing, skip-database: Call `restore(missing=True)`.
         check-mount: Restore to a disk that supports random-access writes.
         recover-new-key: Call `recover_with_password` or `recover_with_digits`.
+        link-keys: Ask the user, then call `recover_with_password(link_keys=True)`.
         test-password: Call `recover_with_password`.
         finish-or-abandon: Repeat `new_key`, or call `abandon`.
         finish-or-recover: Repeat `new_key` to finish the key change, or recover the key with the

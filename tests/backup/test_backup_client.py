@@ -388,7 +388,7 @@ def test_a_new_key_that_the_vault_already_has_cannot_be_abandoned(user):
 
     user.vault.interfere = lie
     with pytest.raises(vault_errors.Tampered):
-        phone.new_key([user.data], password=OTHER_PASSWORD)
+        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     with pytest.raises(vault_errors.Tampered):  # the old registration no longer exists there
         phone.abandon()
     phone.create([user.data])
@@ -547,14 +547,14 @@ def test_a_new_key_that_fails_leaves_the_old_one_and_resumes_later(user):
     old = user.key()
     user.vault.down = {1, 2, 3, 4, 5}
     with pytest.raises(vault_errors.Unavailable):
-        phone.new_key([user.data], password=OTHER_PASSWORD)
+        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     assert user.key() == old
     assert "old one is still valid" in phone.status().unfinished
     assert phone.create([user.data]).generation == 3
     with pytest.raises(errors.AlreadyEnabled, match="finish or abandon"):
         user.phone(vault=unwanted).switch_to_digits()
     user.vault.down = set()
-    again = phone.new_key([user.data], password=OTHER_PASSWORD)
+    again = phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     assert again.uploaded_objects == 4  # a page, the manifest and their spares, but no data
     assert user.key() != old
 
@@ -615,7 +615,7 @@ def test_a_missing_storage_folder_is_not_created_again_under_an_empty_mount_poin
     with pytest.raises(errors.StorageUnreachable, match="connected"):
         phone.create([user.data])
     with pytest.raises(errors.StorageUnreachable, match="connected"):
-        phone.new_key([user.data], password=OTHER_PASSWORD)
+        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     assert not user.storage.exists()
     user.storage.mkdir()  # the mount point itself is the storage
     with pytest.raises(errors.StorageUnreachable, match="connected"):
@@ -623,7 +623,9 @@ def test_a_missing_storage_folder_is_not_created_again_under_an_empty_mount_poin
     assert not list(user.storage.iterdir())
     user.storage.rmdir()
     away.rename(user.storage)
-    assert phone.new_key([user.data], password=OTHER_PASSWORD).generation == 2
+    assert (
+        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True).generation == 2
+    )
     shutil.rmtree(user.storage)
     # The owner creates the folder, to start again there.
     (user.storage / Keys.of(user.key()).folder).mkdir(parents=True)
@@ -724,7 +726,7 @@ def with_new_key_unheard(user):
 
     user.vault.interfere = fail
     with pytest.raises(vault_errors.Unavailable):
-        phone.new_key([user.data], password=OTHER_PASSWORD)
+        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     user.vault.interfere = None
     return phone
 
@@ -735,12 +737,12 @@ def test_a_lost_state_file_during_a_key_change_never_loses_the_valid_backup(user
     phone = user.phone()
     assert "old one is still valid" in phone.finish().unfinished
     with pytest.raises(errors.AlreadyEnabled, match="another device"):
-        phone.new_key([user.data], password=PASSWORD)
+        phone.new_key([user.data], password=PASSWORD, no_other_storage=True)
     assert phone.recover_with_password(OTHER_PASSWORD).unfinished is None
     phone.create([user.data])
     assert [each.generation for each in phone.list()] == [4, 3, 2, 1]
     assert restored(user.phone(), user.fresh("back")) == MESSAGES
-    phone.new_key([user.data], password=PASSWORD)
+    phone.new_key([user.data], password=PASSWORD, no_other_storage=True)
     assert restored(user.phone(), user.fresh("back")) == MESSAGES
 
 
@@ -808,10 +810,10 @@ def test_a_new_key_that_the_key_store_lost_is_generated_again(user):
     phone.enable_with_password(PASSWORD)
     user.vault.down = {1, 2, 3, 4, 5}
     with pytest.raises(vault_errors.Unavailable):
-        phone.new_key([user.data], password=OTHER_PASSWORD)
+        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     (user.root / "second" / "key.next").unlink()
     user.vault.down = set()
-    phone.new_key([user.data], password=OTHER_PASSWORD)
+    phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     assert phone.verify().files == 2
     assert phone.finish().unfinished is None
 
@@ -848,7 +850,7 @@ def test_a_full_lifecycle_in_a_real_storage_leaves_nothing_there(request, user, 
     phone.create([user.data])
     again = start(storage=None)  # the profile has address and credentials
     assert again.create([user.data]).uploaded_objects == 4
-    again.new_key([user.data], password=OTHER_PASSWORD)
+    again.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     new = start("new", **where)
     new.recover_with_password(OTHER_PASSWORD)
     assert restored(new, user.fresh("back")) == MESSAGES

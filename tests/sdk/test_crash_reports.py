@@ -318,7 +318,9 @@ def backup_calls(folder, digits):
         "recover_with_password": lambda each: each.recover_with_password(PASSWORD),
         "recover_with_digits": lambda each: each.recover_with_digits(digits),
         "change_password": lambda each: each.change_password(NEW_PASSWORD),
-        "new_key": lambda each: each.new_key([folder / "data"], password=NEW_PASSWORD),
+        "new_key": lambda each: each.new_key(
+            [folder / "data"], password=NEW_PASSWORD, no_other_storage=True
+        ),
         "make_digits": lambda each: each.make_digits(),
         "enable_with_digits": lambda each: each.enable_with_digits(digits),
         "switch_to_digits": lambda each: each.switch_to_digits(),

@@ -118,11 +118,13 @@ def under_new_key(
     secret: bytes | None,
     digits: str | None,
     leaked: bool,
+    old_digits: str | None,
+    no_other_storage: bool,
 ) -> Made:
     """Make a backup under a new key, then lock that key by the password `secret` or by digits."""
     if secret is not None and digits is None:
-        doubts = parts.manager.finish_repeat(NewKey, secret, leaked=leaked)
-        if doubts is not None:  # the failed call has made the new key
+        doubts = _finish_interrupted(parts, secret, leaked=leaked)
+        if doubts is not None:
             made = under_current_key(parts, options, controls)
             parts.manager.failed_call.remove()
             former = parts.history.former(parts.device.load())[:1]
@@ -133,11 +135,14 @@ def under_new_key(
     if (secret is None) == (digits is None):
         raise ValueError("give either a password or the digits")
     old = parts.copies.current_keys(profile)
+    if leaked or secret is not None:
+        # Fail now if the old key is missing. It is needed to tell the other devices about a leak,
+        # and a password's owner has no other way to the older backups.
+        parts.manager.key(profile)
     if old is not None and not leaked:
         _check_not_replaced(parts, profile, old)
-    elif leaked:
-        # Fail now if the old key is missing: it is needed to tell the other devices about the leak.
-        parts.manager.key(profile)
+    if secret is not None and not leaked:
+        _check_other_storages(parts.manager.key(profile), old_digits, exist=not no_other_storage)
     change = parts.manager.begin_new_key(profile)
     key = parts.manager.next_key(change)
     if digits is not None:
@@ -151,6 +156,29 @@ def under_new_key(
     doubts = parts.manager.lock_new_key(secret, made.generation, made.created_s)
     old_opens = old is not None and not leaked
     return _conclude(parts, _of_new_key(parts, made, doubts, old_opens=old_opens))
+
+
+def _finish_interrupted(parts: Parts, secret: bytes, *, leaked: bool) -> tuple[str, ...] | None:
+    """Lock the key of an interrupted call, and return the doubts; None if a key is still needed."""
+    doubts = parts.manager.finish_repeat(NewKey, secret, leaked=leaked)
+    change = parts.device.load().change
+    if doubts is not None or leaked or not isinstance(change, NewKey) or change.how != "password":
+        return doubts
+    # A further key would replace one whose digits the user has never seen.
+    is_locked = parts.manager.finish_pending().key_id == change.key_id
+    return parts.manager.change_password(secret).doubts if is_locked else None
+
+
+def _check_other_storages(old_key: bytes, old_digits: str | None, *, exist: bool) -> None:
+    """The vault holds one key, and only this storage gets the link from the new key to the old."""
+    if old_digits is not None:
+        check_digits(old_digits, old_key)
+    elif exist:
+        raise ValueError(
+            "other disks and storages will open only with the old key's 64 digits until their next"
+            " backup: give old_digits, as the user typed them back from show_digits, or"
+            " no_other_storage=True if the user has none to keep"
+        )
 
 
 def _of_new_key(parts: Parts, made: Made, doubts: tuple[str, ...], *, old_opens: bool) -> Made:

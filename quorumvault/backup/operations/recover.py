@@ -6,7 +6,7 @@ The caller holds the lock of the profile.
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup import catalog
 from quorumvault.backup.catalog import list_folders
@@ -15,11 +15,12 @@ from quorumvault.backup.format.keys import FORMAT_VERSION, Keys, key_id_of
 from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import NewKey
 from quorumvault.backup.key.digits import locate, read_digits
-from quorumvault.backup.key.former_keys import follow
+from quorumvault.backup.key.former_keys import follow, make_link
 from quorumvault.backup.key.key_store import KEY_BYTES
 from quorumvault.backup.key.lock_state import ASK_TIMEOUT_S
 from quorumvault.backup.key.verifier import make_verifier
 from quorumvault.errors import VaultError
+from quorumvault.storage.messages import Message, Remedy
 
 if TYPE_CHECKING:
     from quorumvault.backup.key.changes import Mode
@@ -27,8 +28,16 @@ if TYPE_CHECKING:
     from quorumvault.backup.operations.parts import Parts
     from quorumvault.storage.client import Storage
 
+LINK_KEYS: Final = Remedy("link-keys", "link the two keys")
+OTHER_KEY: Final = (
+    "this device has backups under another key, and perhaps the only copy of that key"
+)
+KEEP_APART: Final = (
+    "recover with another profile, or disable backups here first if you don't need those backups"
+)
 
-def with_password(parts: Parts, password: str | bytes, secret: bytes) -> None:
+
+def with_password(parts: Parts, password: str | bytes, secret: bytes, *, link_keys: bool) -> None:
     """Recover the key from the vault; `secret` is the encoded `password`."""
     profile = parts.manager.finish_pending()
     if profile.mode == "digits" and not _needs_key(parts, profile):
@@ -45,7 +54,7 @@ def with_password(parts: Parts, password: str | bytes, secret: bytes) -> None:
     if len(key) != KEY_BYTES:
         raise WrongKey("what the vault holds for this account is not a backup key")
     registration = source.hex() if source else None
-    _adopt(parts, profile, key, "password", registration)
+    _adopt(parts, profile, key, "password", registration, link_keys=link_keys)
     parts.manager.update(verifier=make_verifier(key, secret, registration))
 
 
@@ -90,7 +99,13 @@ def _needs_key(parts: Parts, profile: Profile) -> bool:
 
 
 def _adopt(
-    parts: Parts, profile: Profile, key: bytes, mode: Mode, registration: str | None
+    parts: Parts,
+    profile: Profile,
+    key: bytes,
+    mode: Mode,
+    registration: str | None,
+    *,
+    link_keys: bool = False,
 ) -> None:
     """Find the backups of a recovered key, and make it the key of this device."""
     keys, storage = Keys.of(key), parts.storage.open()
@@ -104,14 +119,23 @@ def _adopt(
         raise KeyReplaced(
             "this key has leaked, and a new one has replaced it: use the new password or digits"
         )
-    found = parts.copies.catalog(keys, skip_refused=True)
-    with contextlib.suppress(NoBackup):  # a device may be lost before it makes its first backup
-        found.require_backups()
     continues = same or _follows(parts, keys)
-    if not continues:
-        _check_other_key(parts, profile, keys)
-        if mode == "password":
-            parts.vault.disown_others(registration)
+    is_linking = not continues and _has_needed_key(parts, profile, keys)
+    if is_linking:
+        # A key that was itself replaced must not come to open its successor.
+        is_outdated = moved is not None or any(
+            each.keys == keys for each in parts.history.former(profile)
+        )
+        if is_outdated or (profile.mode, mode) != ("password", "password"):
+            raise AlreadyEnabled(f"{OTHER_KEY}: {KEEP_APART}")
+        _link(parts, profile, keys, is_agreed=link_keys)
+        continues = True
+    found = parts.copies.catalog(keys, skip_refused=True)
+    if not is_linking:
+        with contextlib.suppress(NoBackup):  # a device may be lost before it makes its first backup
+            found.require_backups()
+    if not continues and mode == "password":
+        parts.vault.disown_others(registration)
     generation = max((each.generation for each in found.backups), default=0)
     known = parts.storage.known_generation(profile)
     created_s = profile.last_created_s if continues and known else None
@@ -147,23 +171,39 @@ def _follows(parts: Parts, keys: Keys) -> bool:
     return False
 
 
-def _check_other_key(parts: Parts, profile: Profile, keys: Keys) -> None:
-    """Refuse to overwrite this device's key if the storage has backups that need that key.
+def _has_needed_key(parts: Parts, profile: Profile, keys: Keys) -> bool:
+    """Whether `keys` would overwrite a key that backups need, in this storage or in another.
 
     This device may have the only copy of that key, if another device has replaced it in the
     vault. A key in digits mode may be overwritten, because the user has written it down.
     """
     if profile.mode == "digits":
-        return
+        return False
     current = parts.manager.stored_keys()
     if current is None or current.key_id == keys.key_id:
-        return
+        return False
     if isinstance(profile.change, NewKey) and profile.change.key_id == keys.key_id.hex():
-        return  # the user has already decided to replace the current key with this one
+        return False  # the user has already decided to replace the current key with this one
+    if profile.last_created_s is not None:
+        return True
     found = parts.copies.catalog(current)
-    if found.backups or found.unreadable:
-        raise AlreadyEnabled(
-            f"this device has the key of another backup in the storage ({current.folder}),"
-            " perhaps the only copy: recover with another profile, or disable backups here"
-            " first if you don't need that backup"
+    return bool(found.backups or found.unreadable)
+
+
+def _link(parts: Parts, profile: Profile, keys: Keys, *, is_agreed: bool) -> None:
+    """Make `keys` the successor of this device's key. Only the user knows whether it is."""
+    if not is_agreed:
+        message = Message(
+            f"{OTHER_KEY}. If you have made a new key on another device, ",
+            LINK_KEYS,
+            f", so that the new one opens these backups too. Otherwise {KEEP_APART}",
         )
+        raise AlreadyEnabled(message)
+    storage, leaked = parts.storage.open(), profile.moved == "leaked"
+    link = make_link(parts.manager.key(profile), keys, leaked=leaked)
+    former = follow((*profile.former, link), keys)
+    # Once the profile has the link, a repeated call no longer gets here, so the storage is first.
+    # If its disk is away, the next backup there stores the link.
+    if replaced_keys.in_storage(storage, former):
+        replaced_keys.store_links(storage, former)
+    parts.manager.link(keys, leaked=leaked)

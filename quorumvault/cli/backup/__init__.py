@@ -248,6 +248,13 @@ def recover_(
     key: HasDigits = False,
     password_file: PasswordFile = None,
     digits_file: DigitsFile = None,
+    link_keys: Annotated[
+        bool,
+        typer.Option(
+            "--link-keys",
+            help="Let a new key from another storage open the backups under this device's old key.",
+        ),
+    ] = False,
     yes: YesGuess = False,
 ) -> None:
     """Recover the key without restoring files.
@@ -258,7 +265,7 @@ def recover_(
 
     from quorumvault.cli.backup import recover
 
-    recover.recover(options, Recovery(lock, password_file, digits_file, yes))
+    recover.recover(options, Recovery(lock, password_file, digits_file, yes, link_keys))
 
 
 @app.command()
@@ -334,6 +341,16 @@ def new_key(
     password_file: PasswordFile = None,
     digits_file: NewDigitsFile = None,
     also_digits: AlsoDigits = False,
+    old_digits_file: Annotated[
+        Path | None,
+        typer.Option(
+            help="Write the old key's 64 digits to this file, for other disks and storages."
+        ),
+    ] = None,
+    no_other_storage: Annotated[
+        bool,
+        typer.Option("--no-other-storage", help="No other disk or storage has backups to keep."),
+    ] = False,
     leaked: Annotated[
         bool, typer.Option("--leaked", help="Erase all devices' backups that use the old key.")
     ] = False,
@@ -345,11 +362,13 @@ def new_key(
     """Create a new key and upload everything again. Older backups expire as usual.
 
     If the old key had a password, the new key gets one too. Otherwise you get 64 new digits.
+    Other disks and storages open only with the old digits until their next backup.
     """
     from quorumvault.cli.backup import keys
     from quorumvault.cli.backup.session import reporting_errors
 
     _at_most_one(options, leaked=leaked, abandon=abandon)
+    _at_most_one(options, old_digits_file=old_digits_file, no_other_storage=no_other_storage)
     if abandon:
         with reporting_errors(options.output):
             refuse_unused(
@@ -361,6 +380,8 @@ def new_key(
                 password_file=password_file,
                 digits_file=digits_file,
                 also_digits=also_digits,
+                old_digits_file=old_digits_file,
+                no_other_storage=no_other_storage,
             )
         keys.abandon(options)
         return
@@ -372,6 +393,8 @@ def new_key(
         digits_file,
         leaked=leaked,
         also_digits=also_digits,
+        old_digits_file=old_digits_file,
+        no_other_storage=no_other_storage,
         yes=yes,
     )
 

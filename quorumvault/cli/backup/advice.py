@@ -69,6 +69,7 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
     "check-mount": lambda: " (`rclone mount` needs --vfs-cache-mode writes)",
     # The key
     "recover-new-key": lambda: "Run `quorumvault backup recover`",
+    "link-keys": lambda: "link the two keys with `quorumvault backup recover --link-keys`",
     "test-password": lambda: "`quorumvault backup recover`",
     "finish-or-recover": lambda: (
         "Finish it with `quorumvault backup new-key`, or run `quorumvault backup recover`"

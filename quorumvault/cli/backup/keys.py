@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from quorumvault.backup.errors import AlreadyEnabled, KeyReplaced
+from quorumvault.backup.errors import AlreadyEnabled, KeyReplaced, KeyUnknown
+from quorumvault.backup.key.digits import show_digits as digits_of
+from quorumvault.backup.key.key_store import FileKeyStore
 from quorumvault.backup.key.manager import WARNING
 from quorumvault.backup.key.replaced_keys import REPLACED
 from quorumvault.backup.options import CreateOptions
@@ -48,6 +50,10 @@ How is the backup's key to be protected?
   key       You keep 64 digits yourself, on paper or in a
             password manager. No vault is used; anybody with
             the digits and the backup can read the files."""
+OTHER_STORAGES: Final = (
+    "Other disks and storages of this account will open only with the 64 digits of the old key,"
+    " until their next backup under the new key."
+)
 LOCKING: Final = "Protecting the key at three data centers …"
 
 
@@ -182,6 +188,8 @@ def new_key(
     *,
     leaked: bool,
     also_digits: bool,
+    old_digits_file: Path | None,
+    no_other_storage: bool,
     yes: bool,
 ) -> None:
     """Create a new key and upload everything with it; then it replaces the old one."""
@@ -189,6 +197,12 @@ def new_key(
         session.report_unfinished()
         lock = session.lock()
         _check_used(lock, password_file, digits_file, also_digits=also_digits)
+        if leaked or lock is Lock.KEY:
+            refuse_unused(
+                "--leaked gives up the older backups" if leaked else "you have the old digits",
+                old_digits_file=old_digits_file,
+                no_other_storage=no_other_storage,
+            )
         status = session.backup.status(ask_storage="briefly")
         if status.key_replaced and not (leaked or status.unfinished):
             raise KeyReplaced(REPLACED)  # before the user writes down digits for nothing
@@ -198,21 +212,26 @@ def new_key(
             prompts.check_digits_file(digits_file, storage_folder(session.settings), new=True)
         _explain_new_key(session, leaked=leaked)
         prompts.require_yes("Create a new key?", yes=yes)
-        password = digits = None
+        password = digits = old_digits = None
         if lock is Lock.PASSWORD:
             check_vault_options(session)
+            if not (leaked or no_other_storage):
+                old_digits = _keep_old_digits(session, old_digits_file)
+                no_other_storage = old_digits is None
             password = _new_password(session, password_file)
         else:
             prompts.check_digits_file(digits_file, storage_folder(session.settings))
             say(WARNING["digits"], style="yellow")
             digits = prompts.verify_digits(session.backup.make_digits(), digits_file)
-            say("Keep the old digits until the backup under the new key is verified.")
+            say("Keep the old digits until every storage has a backup under the new key.")
         make = partial(
             session.backup.new_key,
             sources.options.paths,
             password=password,
             digits=digits,
             leaked=leaked,
+            old_digits=old_digits,
+            no_other_storage=no_other_storage,
             hints=_hints(session),
             exclude=sources.options.exclude,
             skip_unreadable=sources.options.skip_unreadable,
@@ -229,12 +248,37 @@ def new_key(
 def _explain_new_key(session: Session, *, leaked: bool) -> None:
     say("This creates a new key and uploads all files again.")
     if not leaked:
-        say("The older backups stay until they expire, and the new key opens them too.")
+        say("The older backups in this storage stay until they expire; the new key opens them too.")
+        say(OTHER_STORAGES, style="yellow")
         return
     say("Once the new backup is complete and verified, all these are erased:", style="yellow")
     for each in session.backup.devices():
         say(f"  {device_text(each)}")
     say("First restore what only they have. Other devices stop until they have the new key.")
+
+
+def _keep_old_digits(session: Session, file: Path | None) -> str | None:
+    """The old key's digits, as the user has confirmed them; None if no other storage needs them."""
+    # `show_digits` would first finish an interrupted change, and so might show the new key.
+    key = FileKeyStore(session.profile).load("current")
+    if key is None:
+        raise KeyUnknown("this device does not have the old key: run `quorumvault backup recover`")
+    if file is None:
+        if not can_ask():
+            raise typer.BadParameter(
+                "there is no terminal to ask about other disks and storages: give"
+                " --old-digits-file FILE to keep them, or --no-other-storage"
+            )
+        say("Is there another disk or storage to keep, of this device or of another one?")
+        say("  keep  Write down the old digits for it.")
+        say("  none  There is none, or its backups are not needed.")
+        if choose("Which", ["keep", "none"]) == "none":
+            return None
+    option = "--old-digits-file"
+    prompts.check_digits_file(file, storage_folder(session.settings), option=option)
+    typed = prompts.verify_digits(digits_of(key), file, option)
+    say("Keep these digits, and earlier ones, until every storage has a backup under the new key.")
+    return typed
 
 
 def abandon(options: BackupVaultOptions) -> None:

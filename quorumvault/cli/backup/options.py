@@ -68,6 +68,7 @@ class Recovery:
     password_file: str | None
     digits_file: str | None
     yes: bool
+    link_keys: bool = False
 
 
 @dataclass(frozen=True)

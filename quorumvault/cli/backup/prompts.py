@@ -43,6 +43,7 @@ MAX_GROUPS: Final = 4
 FEW_GUESSES: Final = 3
 """When only this many guesses remain, each one needs a confirmation."""
 STRENGTH_STYLES: Final = ("red", "red", "yellow", "green", "green")
+DIGITS_OPTION: Final = "--digits-file"
 CLEAR_SCREEN: Final = "\x1b[H\x1b[2J\x1b[3J"
 
 
@@ -157,7 +158,7 @@ def _password_of(source: str) -> str | bytes:
 # ---------------------------------------------------------------- the 64 digits
 
 
-def verify_digits(shown: str, file: Path | None) -> str:
+def verify_digits(shown: str, file: Path | None, option: str = DIGITS_OPTION) -> str:
     """Show the digits, and return them once the user has typed them back without a mistake.
 
     With a file, write them to it (a new file, mode 0600) and read them back. A file from an
@@ -166,9 +167,10 @@ def verify_digits(shown: str, file: Path | None) -> str:
     Args:
         shown: 16 groups of 4, in lines.
         file: where to write them.
+        option: the option that names the file.
     """
     if file is not None:
-        return _write_digits(file, shown)
+        return _write_digits(file, shown, option)
     say("These 64 digits are the key. Write them down, or scan them:")
     for row in ("", *shown.splitlines(), ""):
         say(row)
@@ -185,55 +187,58 @@ def verify_digits(shown: str, file: Path | None) -> str:
     return typed
 
 
-def _write_digits(file: Path, shown: str) -> str:
+def _write_digits(file: Path, shown: str, option: str) -> str:
     if not os.path.lexists(file):
         try:
             write_new(file, shown.rstrip("\n").encode("ascii") + b"\n")
             sync_directory(file.parent)
         except OSError as error:
             raise typer.BadParameter(
-                f"--digits-file {file}: {error.strerror}; the key was not changed"
+                f"{option} {file}: {error.strerror}; the key was not changed"
             ) from error
-    text = _digits_of(str(file))
+    text = _digits_of(str(file), option)
     if digits.compare(text, digits.read_digits(shown)) is not None:
-        raise typer.BadParameter(f"--digits-file {file} has other contents; give a new name")
+        raise typer.BadParameter(f"{option} {file} has other contents; give a new name")
     say(f"The 64 digits are in {one_line(str(file))}: move it to another device.")
     return text
 
 
-def _digits_of(source: str) -> str:
-    data = read_bytes(source_path(source), "--digits-file", secret=True)
+def _digits_of(source: str, option: str = DIGITS_OPTION) -> str:
+    data = read_bytes(source_path(source), option, secret=True)
     try:
-        return decode_text(data, "--digits-file")
+        return decode_text(data, option)
     except InputError:  # an old encoding, in which the digits are the same
         return data.decode("latin-1")
 
 
-def check_digits_file(file: Path | None, storage: Path | None, *, new: bool = False) -> None:
+def check_digits_file(
+    file: Path | None, storage: Path | None, *, new: bool = False, option: str = DIGITS_OPTION
+) -> None:
     """Check, before a key is created, that its digits can be shown or written to a file.
 
     Args:
         file: the new file; None to show them.
         storage: the folder with the backups; None if they are elsewhere.
         new: no interrupted command can have written the file.
+        option: the option that names the file.
 
     """
     if file is None:
-        require_terminal("the digits back", "--digits-file FILE")
+        require_terminal("the digits back", f"{option} FILE")
         return
     if storage is not None and is_inside(file, storage):
         raise typer.BadParameter(
-            f"--digits-file {file} is in the folder of the backups, {storage}: whoever can read"
+            f"{option} {file} is in the folder of the backups, {storage}: whoever can read"
             " that could open them; choose another folder, best on another device"
         )
     if new and (os.path.lexists(file) or not os.access(file.parent, os.W_OK)):
-        raise typer.BadParameter(f"--digits-file {file}: give a new name, in a writable folder")
+        raise typer.BadParameter(f"{option} {file}: give a new name, in a writable folder")
     if os.path.lexists(file):
         try:
-            digits.read_digits(_digits_of(str(file)))
+            digits.read_digits(_digits_of(str(file), option))
         except MistypedDigits:
             raise typer.BadParameter(
-                f"--digits-file {file} exists and has other contents; give a new name"
+                f"{option} {file} exists and has other contents; give a new name"
             ) from None
 
 

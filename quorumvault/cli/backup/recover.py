@@ -22,9 +22,10 @@ from quorumvault.backup.errors import (
 )
 from quorumvault.backup.key.device_profile import VAULT_FILE
 from quorumvault.backup.operations.back_up import SPARE_DIGITS_OUTDATED
+from quorumvault.backup.operations.recover import LINK_KEYS
 from quorumvault.cli.backup import held_key, prompts
 from quorumvault.cli.backup.errors import NO_GUESSES, Refused, Reported, facts
-from quorumvault.cli.backup.options import Lock
+from quorumvault.cli.backup.options import Lock, refuse_unused
 from quorumvault.cli.backup.output import (
     Bars,
     as_dict,
@@ -38,10 +39,10 @@ from quorumvault.cli.backup.output import (
 )
 from quorumvault.cli.backup.session import check_vault_options, open_session, storage_folder
 from quorumvault.cli.console import console
-from quorumvault.cli.exits import Exit
+from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.options import TextFormat
 from quorumvault.cli.output import one_line, print_json
-from quorumvault.cli.terminal import can_ask, choose, say
+from quorumvault.cli.terminal import can_ask, choose, confirm, say
 from quorumvault.errors import Exhausted, NotRegistered, WrongPassword
 from quorumvault.storage.errors import ObjectRefused
 from quorumvault_engines.text import size
@@ -145,8 +146,11 @@ def recover(options: BackupVaultOptions, recovery: Recovery) -> None:
 def _recover_key(session: Session, recovery: Recovery) -> None:
     password_file, digits_file = recovery.password_file, recovery.digits_file
     if (recovery.lock or _method(session)) is Lock.PASSWORD:
-        _recover_with_password(session, password_file, yes=recovery.yes)
+        _recover_with_password(
+            session, password_file, yes=recovery.yes, link_keys=recovery.link_keys
+        )
     else:
+        refuse_unused("64 digits protect the key", link_keys=recovery.link_keys)
         prompts.read_digits(digits_file, session.backup.recover_with_digits)
         _warn_of_digits_in(storage_folder(session.settings), digits_file)
     session.save()
@@ -186,7 +190,9 @@ def _method(session: Session) -> Lock:
     return Lock(choose("Which", [each.value for each in Lock]))
 
 
-def _recover_with_password(session: Session, password_file: str | None, *, yes: bool) -> None:
+def _recover_with_password(
+    session: Session, password_file: str | None, *, yes: bool, link_keys: bool
+) -> None:
     """Recover the key with a password; on a terminal, ask again until the password is right."""
     check_vault_options(session)
     session.report_unfinished()
@@ -211,7 +217,10 @@ def _recover_with_password(session: Session, password_file: str | None, *, yes: 
         password = prompts.guess(password_file, refused)
         say("Asking the vault …")
         try:
-            session.backup.recover_with_password(password)
+            session.backup.recover_with_password(password, link_keys=link_keys)
+        except AlreadyEnabled as error:
+            _confirm_link(error)
+            link_keys = shown = True  # a typed password is good for one login, so ask again
         except (WrongPassword, Exhausted) as wrong:
             has_guesses = isinstance(wrong, WrongPassword) and wrong.remaining > 0
             if password_file is not None or not (has_guesses or wrong.earlier_guess):
@@ -222,6 +231,17 @@ def _recover_with_password(session: Session, password_file: str | None, *, yes: 
                 refused.append(password)
         else:
             return
+
+
+def _confirm_link(error: AlreadyEnabled) -> None:
+    """End the command, unless linking the keys is the remedy and the user agrees to it."""
+    if LINK_KEYS not in error.remedies or not can_ask():
+        raise error
+    say("The password is right, but its key is not the one that this device's backups have.")
+    say("That happens after `new-key` on a device with another storage. If you link the two keys,")
+    say("this device takes the new one, and whoever has that can open these backups too.")
+    if not confirm("Link the two keys?"):
+        raise Failure("nothing was changed", Exit.CANCELLED)
 
 
 def _guesses(session: Session) -> int | None:

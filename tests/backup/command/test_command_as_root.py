@@ -24,7 +24,7 @@ def test_root_leaves_the_profile_and_the_storage_to_their_owner(vault_shell):
         os.chown(path, USER, USER)
     for words in (
         ("create", str(shell.files)),
-        ("new-key", password, "--yes"),
+        ("new-key", password, "--no-other-storage", "--yes"),
         ("forget", "--backup=1", "--yes"),
         ("status",),
     ):

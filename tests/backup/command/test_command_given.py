@@ -82,6 +82,9 @@ UNUSED = {
     "--digits-file=old": (
         f"switch {NEW_PASSWORD} --digits-file=x",
         "new-key Photos --yes --digits-file=x --password-file=new-password",
+        "new-key Photos --yes --digits-file=x --old-digits-file=y",
+        "new-key Photos --yes --digits-file=x --no-other-storage",
+        "recover --digits-file=old --link-keys",
         *(f"new-key --abandon --{each}=x" for each in ("exclude", "exclude-file", "digits-file")),
         *(f"new-key --abandon {each}" for each in ("PATHS", "--also-digits", "--skip-unreadable")),
     ),
@@ -90,6 +93,9 @@ UNUSED = {
         "switch --digits-file=x --replace",
         f"new-key Photos --yes {NEW_PASSWORD} --digits-file=x",
         "new-key --abandon --password-file=new-password",
+        "new-key --abandon --no-other-storage",
+        f"new-key Photos --yes {NEW_PASSWORD} --leaked --old-digits-file=x",
+        f"new-key Photos --yes {NEW_PASSWORD} --old-digits-file=x --no-other-storage",
     ),
 }
 """By the options of `enable`, the commands whose last word would have no effect."""

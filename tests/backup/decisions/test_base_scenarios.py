@@ -160,7 +160,7 @@ def profile_rolled_back_and_its_backup_expired(user):
 @scenario
 def last_backup_has_a_former_key(user):
     back_up(user)
-    user.phone().new_key([user.data], password=PASSWORD)
+    user.phone().new_key([user.data], password=PASSWORD, no_other_storage=True)
     name = newest(user).name
     lose_manifest(user)
     series(user).withdraw([name])

@@ -59,7 +59,7 @@ def alone_with_digits(user):
 @scenario
 def alone_with_a_former_key(user):
     alone(user)
-    user.phone().new_key([user.data], password=PASSWORD)
+    user.phone().new_key([user.data], password=PASSWORD, no_other_storage=True)
 
 
 @scenario

@@ -276,7 +276,9 @@ def test_a_new_key_by_password_never_leaves_a_backup_inaccessible(sampled_sweep,
     keys, ends = set(), set()
     for user, step in sampled_sweep.each(
         by_password,
-        lambda phone: phone.new_key([phone_data(phone)], password=OTHER_PASSWORD, leaked=leaked),
+        lambda phone: phone.new_key(
+            [phone_data(phone)], password=OTHER_PASSWORD, leaked=leaked, no_other_storage=True
+        ),
     ):
         assert whole(user.phone()), step  # this phone can read the backup
         user.phone().finish()
@@ -287,7 +289,9 @@ def test_a_new_key_by_password_never_leaves_a_backup_inaccessible(sampled_sweep,
         if status.unfinished is not None:
             assert opens(user, PASSWORD, OTHER_PASSWORD) == [PASSWORD], step
             user.phone().create([user.data])  # the backup still uses the old key
-            user.phone().new_key([user.data], password=OTHER_PASSWORD, leaked=leaked)
+            user.phone().new_key(
+                [user.data], password=OTHER_PASSWORD, leaked=leaked, no_other_storage=True
+            )
             assert opens(user, PASSWORD, OTHER_PASSWORD) == [OTHER_PASSWORD], step
         assert user.phone().status().unfinished is None
         backups = [each.generation for each in user.phone().list()]
@@ -307,7 +311,10 @@ def phone_data(phone: Backup) -> Path:
 
 def test_a_new_key_can_be_abandoned_until_it_is_locked(sampled_sweep):
     for user, step in sampled_sweep.each(
-        by_password, lambda phone: phone.new_key([phone_data(phone)], password=OTHER_PASSWORD)
+        by_password,
+        lambda phone: phone.new_key(
+            [phone_data(phone)], password=OTHER_PASSWORD, no_other_storage=True
+        ),
     ):
         user.phone().abandon()
         assert user.phone().status().unfinished is None
@@ -325,14 +332,14 @@ def test_an_older_copy_of_the_profile_does_not_abandon_the_valid_key(workdir, lo
         by_password(user)
         user.vault.down = {1, 2, 3, 4, 5}
         with pytest.raises(vault_errors.Unavailable):
-            phone.new_key([user.data], password=OTHER_PASSWORD)
+            phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
         user.vault.down = set()
     else:
         by_digits(user)
         phone.make_digits()
     shutil.copytree(workdir / "phone", copy)
     if lock == "password":
-        phone.new_key([user.data], password=OTHER_PASSWORD)
+        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     else:
         phone.new_key([user.data], digits=phone.make_digits())
     digits = user.key().hex()
@@ -436,7 +443,7 @@ def test_abandoning_a_disable_brings_back_the_unfinished_new_key(workdir):
     by_password(user)
     user.vault.down = {1, 2, 3, 4, 5}
     for call in (
-        lambda phone: phone.new_key([user.data], password=OTHER_PASSWORD),
+        lambda phone: phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True),
         lambda phone: phone.disable(delete_copies=True, delete_vault_key=True),
     ):
         with pytest.raises(vault_errors.Unavailable):
@@ -444,7 +451,7 @@ def test_abandoning_a_disable_brings_back_the_unfinished_new_key(workdir):
     phone = user.phone()
     assert phone.status().disabling
     for call in (
-        lambda: phone.new_key([user.data], password=OTHER_PASSWORD),
+        lambda: phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True),
         lambda: phone.change_password(OTHER_PASSWORD),
     ):
         with pytest.raises(AlreadyEnabled, match="turning backups off was interrupted"):
@@ -452,7 +459,7 @@ def test_abandoning_a_disable_brings_back_the_unfinished_new_key(workdir):
     assert phone.create([user.data]).generation == 3
     assert "new key" in phone.abandon().unfinished
     user.vault.down = set()
-    phone.new_key([user.data], password=OTHER_PASSWORD)
+    phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     assert opens(user, OTHER_PASSWORD) == [OTHER_PASSWORD]
 
 

@@ -132,7 +132,10 @@ def test_asking_costs_no_guess_and_one_request(user):
 
 def test_a_new_key_is_known_to_be_locked(user):
     phone = enabled(user)
-    assert phone.new_key([user.data], password=OTHER_PASSWORD).lock.code == "held"
+    assert (
+        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True).lock.code
+        == "held"
+    )
     phone.confirm_digits(phone.switch_to_digits())
     assert phone.status().lock is None
     phone.switch_to_password(PASSWORD)

@@ -25,7 +25,9 @@ DELETIONS = {
 }
 WRITES = DELETIONS | {
     "change": lambda phone, _: phone.change_password(OTHER_PASSWORD),
-    "new-key": lambda phone, user: phone.new_key([user.data], password=OTHER_PASSWORD),
+    "new-key": lambda phone, user: phone.new_key(
+        [user.data], password=OTHER_PASSWORD, no_other_storage=True
+    ),
 }
 
 

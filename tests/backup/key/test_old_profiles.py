@@ -57,7 +57,7 @@ def test_a_password_cannot_be_checked_against_an_old_profile(user):
 def test_an_unfinished_new_key_is_resumed(user, leaked):
     work = NEW_KEY | {"how": "password", "generation": 1, "created_s": CREATED_S + 1}
     phone = old_phone(user, OLD, NEW, mode="password", work=work)
-    phone.new_key([user.data], password=PASSWORD, leaked=leaked)
+    phone.new_key([user.data], password=PASSWORD, leaked=leaked, old_digits=OLD.hex())
     assert restored(phone, user.fresh("back")) == MESSAGES
     assert (user.storage / Keys.of(OLD).folder_v1 / "chunks").exists() is not leaked
     assert [each.name for each in phone.devices()] == ["phone"]

@@ -17,7 +17,9 @@ CALLS = {
     "enable": lambda user, password: user.phone().enable_with_password(password),
     "change": lambda user, password: user.phone().change_password(password),
     "switch": lambda user, password: user.phone().switch_to_password(password),
-    "new-key": lambda user, password: user.phone().new_key([user.data], password=password),
+    "new-key": lambda user, password: user.phone().new_key(
+        [user.data], password=password, no_other_storage=True
+    ),
     "leak": lambda user, password: user.phone().new_key(
         [user.data], password=password, leaked=True
     ),

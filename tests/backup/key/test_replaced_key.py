@@ -39,7 +39,7 @@ def test_a_device_that_has_not_heard_of_the_new_key_does_not_lock_or_show_the_ol
     tablet = joined(user, "tablet")
     digits = tablet.show_digits()
     tablet.switch_to_digits()
-    phone.new_key([user.data], password=OTHER_PASSWORD, leaked=leaked)
+    phone.new_key([user.data], password=OTHER_PASSWORD, leaked=leaked, no_other_storage=True)
     for call in (
         lambda: tablet.confirm_digits(digits),
         tablet.switch_to_digits,
@@ -57,7 +57,7 @@ def test_a_device_that_has_not_heard_of_the_new_key_does_not_lock_or_show_the_ol
 
 
 def test_another_storage_does_not_make_a_replaced_key_valid_again(user, phone):
-    joined(user, "tablet").new_key([user.data], password=OTHER_PASSWORD)
+    joined(user, "tablet").new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     phone.create([user.data])
     moved = user.phone(storage=str(user.root / "other"))
     assert "key-replaced" in [notice.code for notice in moved.create([user.data]).notices]

@@ -18,7 +18,9 @@ INTENTIONS = {
     "switch": lambda phone, _: phone.confirm_digits(phone.switch_to_digits()),
     "disable": lambda phone, _: phone.disable(delete_copies=False, delete_vault_key=True),
     "change": lambda phone, _: phone.change_password(OTHER_PASSWORD),
-    "new-key": lambda phone, user: phone.new_key([user.data], password=OTHER_PASSWORD),
+    "new-key": lambda phone, user: phone.new_key(
+        [user.data], password=OTHER_PASSWORD, no_other_storage=True
+    ),
 }
 OTHER_CALLS = {
     "create": lambda phone, user: phone.create([user.data]),

@@ -164,7 +164,7 @@ def test_a_new_password_is_recognised_by_the_next_backup_of_its_device(user, pho
 
 
 def test_a_password_of_the_old_key_does_not_count_for_the_new_one(user, phone, tablet):
-    phone.new_key([user.data], password=OTHER_PASSWORD)
+    phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     user.vault.serve(1, "DELETE", f"/v1/record?era={user.vault.era}", None)
     for path in [*user.storage.rglob("moved")]:  # or the tablet would not lock the old key
         path.unlink()
@@ -190,7 +190,9 @@ def test_spare_digits_open_the_backup_until_there_is_a_new_key(user, phone):
     spare = phone.show_digits()
     (user.root / "phone" / "key.current").unlink()
     assert phone.recover_with_digits(spare).mode == "password"
-    assert "spare-digits-outdated" in codes(phone.new_key([user.data], password=PASSWORD))
+    assert "spare-digits-outdated" in codes(
+        phone.new_key([user.data], password=PASSWORD, no_other_storage=True)
+    )
     new = user.phone("new", vault=None)
     assert new.recover_with_digits(spare).key_replaced
     assert codes(new.restore(user.fresh("back"))) == ["key-replaced"]
@@ -205,24 +207,26 @@ def test_other_devices_continue_and_keep_their_series_when_they_adopt_a_new_key(
     user, phone, tablet
 ):
     for _ in range(2):
-        assert codes(phone.new_key([user.data], password=OTHER_PASSWORD)) == ["old-backups-stay"]
+        assert codes(
+            phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
+        ) == ["old-backups-stay"]
     assert codes(tablet.create([user.data])) == ["key-replaced"]
     assert joined(user, password=OTHER_PASSWORD).verify(device="tablet").files == 2
     with pytest.raises(errors.KeyReplaced, check=advises("backup recover")):
-        tablet.new_key([user.data], password=PASSWORD)
+        tablet.new_key([user.data], password=PASSWORD, no_other_storage=True)
     assert not tablet.recover_with_password(OTHER_PASSWORD).key_replaced
     assert codes(tablet.create([user.data])) == []
     assert counts(phone) == {"phone": 3, "tablet": 3}
 
 
 def test_a_device_with_a_replaced_key_deletes_only_its_own_backups(user, phone):
-    joined(user).new_key([user.data], password=OTHER_PASSWORD)
+    joined(user).new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     assert not phone.disable(delete_copies=True, delete_vault_key=True).record_deleted
     assert counts(joined(user, "third", OTHER_PASSWORD)) == {"new": 1}
 
 
 def test_the_backups_under_an_old_key_expire(user, phone, monkeypatch):
-    phone.new_key([user.data], password=PASSWORD)
+    phone.new_key([user.data], password=PASSWORD, no_other_storage=True)
     start = time.time()
     for day in range(0, 10, 2):
         monkeypatch.setattr(time, "time", lambda day=day: start + day * 86_400)
@@ -234,7 +238,7 @@ def test_a_leaked_key_and_earlier_keys_open_nothing_and_other_devices_must_recov
     user, phone, tablet
 ):
     first = user.key()
-    phone.new_key([user.data], password=PASSWORD)
+    phone.new_key([user.data], password=PASSWORD, no_other_storage=True)
     new = joined(user)  # it knows the first key only from the storage
     [notice] = new.new_key([user.data], password=OTHER_PASSWORD, leaked=True).notices
     assert "snapshots of the disk" in notice.message
@@ -278,7 +282,7 @@ def test_what_is_stored_under_a_leaked_key_later_is_erased_too(user, phone, tabl
 def test_a_new_key_also_reaches_the_second_usb_stick(user, phone, leaked):
     swap_sticks(user)
     phone.create([user.data], new_disk=True)
-    phone.new_key([user.data], password=OTHER_PASSWORD, leaked=leaked)
+    phone.new_key([user.data], password=OTHER_PASSWORD, leaked=leaked, no_other_storage=True)
     swap_sticks(user)
     assert phone.verify(generation=1).files == 2
     phone.create([user.data])

@@ -57,7 +57,7 @@ def test_a_key_without_its_profile_is_not_forgotten_while_its_backup_is_there(
 def test_the_new_key_of_another_phone_takes_the_place_of_the_old_one(user: BackupUser) -> None:
     with user.phone("other") as other:
         other.recover_with_password(PASSWORD)
-        other.new_key([user.data], password=OTHER_PASSWORD)
+        other.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     with user.phone() as phone:
         phone.recover_with_password(OTHER_PASSWORD)
         assert whole(phone)
@@ -99,7 +99,7 @@ def test_a_profile_that_others_can_write_to_is_not_used(user: BackupUser, mode: 
 def test_a_new_key_reports_what_the_vault_could_not_confirm(user: BackupUser) -> None:
     user.vault.down = {2, 4}
     with user.phone() as phone:
-        made = phone.new_key([user.data], password=OTHER_PASSWORD)
+        made = phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     assert "fewer than four" in made.doubts[0]
     user.vault.down = set()
     with user.phone() as phone:

@@ -116,7 +116,7 @@ def test_a_registration_that_a_restore_brought_back_is_not_mistaken_for_the_inte
     Client(user.vault, None).delete()
     user.vault.interfere = die_at_put
     with pytest.raises(Killed):
-        user.phone().new_key([user.data], password=OTHER_PASSWORD)
+        user.phone().new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
     user.vault.interfere = None
     restore(user.vault, backup)
     user.phone().finish()
@@ -126,7 +126,7 @@ def test_a_registration_that_a_restore_brought_back_is_not_mistaken_for_the_inte
 def test_a_phone_that_has_moved_another_key_does_not_treat_it_as_its_own(user):
     Client(user.vault, None).register(OTHER_PASSWORD.encode())
     add_new_vault(user)
-    with pytest.raises(errors.WrongKey):
+    with pytest.raises(errors.AlreadyEnabled, match="another key"):
         user.phone().recover_with_password(OTHER_PASSWORD)
     assert nightly(user) == "replaced"
     with pytest.raises(errors.AlreadyEnabled):

@@ -181,7 +181,7 @@ async def use_backup(user, shared):
     await step(old.enable_with_password, f"first {user}")
     await step(old.confirm_digits, await step(old.switch_to_digits))
     await step(old.switch_to_password, f"second {user}")
-    await step(old.new_key, [letter], password=f"third {user}", **watched)
+    await step(old.new_key, [letter], password=f"third {user}", no_other_storage=True, **watched)
     await step(old.change_password, f"last {user}")
     assert await step(old.check_password, f"last {user}")
     by_name = shared.for_account(user, state_file=None)

@@ -1,0 +1,172 @@
+"""A new key reaches one storage at first. The others stay open by digits, or get a link."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+
+import pytest
+
+from quorumvault.backup import AlreadyEnabled, AsyncBackup, KeyUnknown, MistypedDigits, WrongKey
+from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser, FlowVault, whole
+from tests.support.sdk.client import Client, Killed
+
+
+@pytest.fixture
+def user(workdir):
+    """Has a phone and a desktop with one key, and each of them has a storage of its own."""
+    user = BackupUser(workdir)
+    user.phone().enable_with_password(PASSWORD)
+    user.phone().create([user.data])
+    at_disk(user).recover_with_password(PASSWORD)
+    at_disk(user).create([user.data])
+    return user
+
+
+def at_disk(user, name="desktop"):
+    return user.phone(name, storage=str(user.root / "disk"))
+
+
+def replace_key(user, **options):
+    options = options or {"no_other_storage": True}
+    return user.phone().new_key([user.data], password=OTHER_PASSWORD, **options)
+
+
+def opens_disk(user):
+    new = at_disk(user, user.fresh("new").name)
+    new.recover_with_password(OTHER_PASSWORD)
+    return whole(new)
+
+
+# ---------------------------------------------------------------- new_key
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"no_other_storage": False}, ValueError),
+        ({"old_digits": "0" * 64}, MistypedDigits),
+        ({"old_digits": "0" * 64, "no_other_storage": True}, MistypedDigits),
+    ],
+)
+def test_without_the_owners_answer_nothing_changes(user, options, error):
+    with pytest.raises(error, match="digits"):
+        replace_key(user, **options)
+    assert (user.next_key(), len(user.key_folders())) == (None, 1)
+    assert Client(user.vault, None).recover(PASSWORD) == user.key()
+
+
+def test_the_confirmed_digits_open_the_other_storage_and_the_password_points_to_them(user):
+    digits = user.phone().show_digits()
+    replace_key(user, old_digits=digits)
+    with pytest.raises(WrongKey, match="old key's 64 digits"):
+        opens_disk(user)
+    new = at_disk(user, "new")
+    new.recover_with_digits(digits)
+    assert whole(new)
+
+
+def test_a_passwords_key_is_not_replaced_by_a_device_that_has_lost_it(user):
+    (user.root / "phone/key.current").unlink()
+    with pytest.raises(KeyUnknown, match="recover the key"):
+        replace_key(user)
+    assert Client(user.vault, None).recover(PASSWORD) == user.key("desktop")
+
+
+def test_a_killed_call_is_repeated_with_the_same_digits_and_makes_no_third_key(user):
+    def kill(call, answer):
+        reply = answer()
+        if call.step == "activation":
+            raise Killed(call.step)
+        return reply
+
+    digits, user.vault.interfere = user.phone().show_digits(), kill
+    with pytest.raises(Killed):
+        user.phone().new_key([user.data], password=PASSWORD, old_digits=digits)
+    made, user.vault.interfere = user.next_key(), None
+    replace_key(user, old_digits=digits)
+    assert Client(user.vault, None).recover(OTHER_PASSWORD) == user.key() == made
+
+
+# ---------------------------------------------------------------- recover
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("changes", [1, 2])
+@pytest.mark.parametrize("is_away", [False, True])
+def test_a_device_with_a_storage_of_its_own_links_the_keys_only_on_request(user, changes, is_away):
+    for _ in range(changes):
+        replace_key(user)
+    old, disk = user.key("desktop"), user.root / "disk"
+    if is_away:
+        disk.rename(user.root / "drawer")
+    with pytest.raises(AlreadyEnabled) as refused:
+        at_disk(user).recover_with_password(OTHER_PASSWORD)
+    assert [each.code for each in refused.value.remedies] == ["link-keys"]
+    assert user.key("desktop") == old
+    at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+    assert user.key("desktop") == user.key()
+    if is_away:
+        assert not disk.exists()
+        (user.root / "drawer").rename(disk)
+    else:
+        assert opens_disk(user)
+    made = at_disk(user).create([user.data])
+    assert (made.lock.code, made.notices, opens_disk(user)) == ("held", (), True)
+    assert [(each.name, each.backups) for each in at_disk(user).devices()] == [("desktop", 2)]
+
+
+@pytest.mark.slow
+def test_a_killed_linking_is_finished_by_the_same_call(workdir, monkeypatch):
+    for step in range(100):
+        user = BackupUser(workdir / str(step))
+        at_disk(user).enable_with_password(PASSWORD)
+        at_disk(user).create([user.data])
+        user.phone().recover_with_password(PASSWORD)
+        replace_key(user)
+        user.kill_switch.at = len(user.kill_switch.steps) + step
+        with monkeypatch.context() as patch:
+            user.kill_switch.watch(patch)
+            try:
+                at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+                break
+            except Killed:
+                pass
+        at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+        assert (opens_disk(user), whole(at_disk(user))) == (True, True), step
+    assert 5 < step < 99
+
+
+def test_a_key_that_is_known_to_have_leaked_gets_no_stored_link(user):
+    replace_key(user, leaked=True)
+    user.phone("desktop")._parts.manager.update(moved="leaked")
+    at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+    assert "leaked-key-erased" in {each.code for each in at_disk(user).create([user.data]).notices}
+    assert not [*user.root.glob("disk/*/former/*")]
+    assert opens_disk(user)
+
+
+def test_an_earlier_key_from_a_restored_vault_never_opens_its_successor(user):
+    earlier = copy.deepcopy(user.vault.record)
+    replace_key(user)
+    user.vault.restore(earlier)
+    new = user.key()
+    with pytest.raises(AlreadyEnabled) as refused:
+        user.phone().recover_with_password(PASSWORD, link_keys=True)
+    assert (refused.value.remedies, user.key()) == ((), new)
+
+
+def test_the_asynchronous_calls_take_the_answers(user):
+    def device(name):
+        return AsyncBackup(
+            None, user.root / name, vault=lambda path: FlowVault(user.vault, path, user.kill_switch)
+        )
+
+    async def change():
+        phone = device("phone")
+        digits = await phone.show_digits()
+        await phone.new_key([user.data], password=OTHER_PASSWORD, old_digits=digits)
+        await device("desktop").recover_with_password(OTHER_PASSWORD, link_keys=True)
+
+    asyncio.run(change())
+    assert opens_disk(user)
