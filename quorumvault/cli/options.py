@@ -85,6 +85,16 @@ TokenCommandOption = Annotated[
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 
 
+def _unless_displaced(context: typer.Context, file: Path | None) -> Path | None:
+    """Beside `--endpoint`, ignore $QUORUMVAULT_CONNECTION, which may name another vault.
+
+    The parser handles the options of the command line before those of the environment.
+    """
+    source = context.get_parameter_source("connection_file")
+    is_inherited = source is not None and source.name == "ENVIRONMENT"
+    return None if is_inherited and context.params.get("endpoint") else file
+
+
 @dataclass(frozen=True, kw_only=True)
 class VaultOptions:
     """Where the vault is, and for which account."""
@@ -95,6 +105,7 @@ class VaultOptions:
             "--connection",
             envvar="QUORUMVAULT_CONNECTION",
             help="The vault's connection file.",
+            callback=_unless_displaced,
         ),
     ] = None
     account: Annotated[str | None, typer.Option(help="The account's name.")] = None

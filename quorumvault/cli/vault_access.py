@@ -1,4 +1,4 @@
-"""How `record` and `backup` reach a vault: by a connection file, or by endpoints and a token."""
+"""How `record` and `backup` reach a vault: by a connection file, by endpoints, or by both."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import hashlib
 import json
 import os
 import resource
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -19,8 +19,9 @@ from quorumvault_engines.inputs.files import read_bytes, read_token
 from quorumvault_engines.inputs.values import parse_url
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
+    from quorumvault import Endpoint
     from quorumvault._io.token import Token
     from quorumvault.cli.options import VaultOptions
     from quorumvault.connection import ClientArguments, VaultArguments
@@ -65,7 +66,7 @@ def disable_core_dumps() -> None:
 
 
 def vault_access(options: VaultOptions, tokens: Callable[[], str] | None = None) -> VaultAccess:
-    """Use the connection file, or the endpoints, of a command's options.
+    """Use the connection file of a command's options, its endpoints, or the file at those.
 
     `tokens` takes the place of `--token-command`, for a command that was saved earlier.
 
@@ -78,24 +79,37 @@ def vault_access(options: VaultOptions, tokens: Callable[[], str] | None = None)
     if options.token_command is not None:
         tokens = CommandTokens(TokenCommand.here(options.token_command), options.timeout)
     source = tokens or options.token_file
-    if options.endpoint:
-        if options.ca is None or source is None:
+    if options.connection_file is not None:
+        if options.account and tokens is None:
+            access = _by_connection(options, options.connection_file, options.account)
+        elif source is not None:
+            access = _by_tokens(options, options.connection_file, source)
+        else:
             raise typer.BadParameter(
-                "--endpoint needs --ca, and either --token-file or --token-command"
+                "--connection needs one of --account, --token-file and --token-command"
             )
-        return _by_endpoints(options, options.endpoint, options.ca, source)
-    if options.connection_file is None:
+        listed = access.arguments["endpoints"]
+        endpoints = _endpoints(options.endpoint, listed) if options.endpoint else listed
+        return replace(access, arguments={**access.arguments, "endpoints": endpoints})
+    if not options.endpoint:
         raise typer.BadParameter(
             "where is the vault? Give --connection FILE (or $QUORUMVAULT_CONNECTION) with"
             " --account, or --endpoint, --ca and --token-file"
         )
-    if options.account and tokens is None:
-        return _by_connection(options, options.connection_file, options.account)
-    if source is None:
+    if options.ca is None or source is None:
         raise typer.BadParameter(
-            "--connection needs one of --account, --token-file and --token-command"
+            "--endpoint needs --connection, or --ca and either --token-file or --token-command"
         )
-    return _by_tokens(options, options.connection_file, source)
+    return _by_endpoints(options, options.endpoint, options.ca, source)
+
+
+def _endpoints(urls: list[str], listed: Sequence[Endpoint] = ()) -> list[Endpoint]:
+    """A listed URL keeps its node and seat. At any other, the node's certificate names them."""
+    from quorumvault import Endpoint
+
+    known = {each.url: each for each in listed}
+    parsed = (parse_url(each, f"--endpoint {each!r}") for each in urls)
+    return [known.get(url, Endpoint(url)) for url in parsed]
 
 
 def check_one_token(options: VaultOptions) -> None:
@@ -107,16 +121,16 @@ def check_one_token(options: VaultOptions) -> None:
 
 
 def report_unused_pins(options: VaultOptions, saved_connection: str | None = None) -> None:
-    """Say so if one way to reach the vault displaces the pins of the other."""
-    connection = options.connection_file or saved_connection
-    if connection and options.endpoint:
+    """Say so if the command ignores a connection file, or `--ca`."""
+    displaced = saved_connection or os.environ.get("QUORUMVAULT_CONNECTION")
+    if displaced and options.endpoint and not options.connection_file:
         say(
-            "Warning: with --endpoint, the connection file is not used, so the vault's id, public"
-            " key and signing keys are not checked against it. To check them, give --connection"
-            " without --endpoint."
+            "Warning: with --endpoint, the connection file of the profile or the environment is"
+            " not used, so the vault's id, public key and signing keys are not checked against it."
+            " To check them, give --connection too."
         )
-    elif connection and options.ca:
-        say("Warning: --ca is ignored without --endpoint. The connection file names the CA.")
+    elif options.ca and (options.connection_file or saved_connection):
+        say("Warning: --ca is ignored, because the connection file names the CA.")
 
 
 def _by_connection(options: VaultOptions, path: Path, account: str) -> VaultAccess:
@@ -164,13 +178,12 @@ def _by_tokens(options: VaultOptions, path: Path, source: TokenSource) -> VaultA
 def _by_endpoints(
     options: VaultOptions, urls: list[str], ca: Path, source: TokenSource
 ) -> VaultAccess:
-    from quorumvault import Endpoint
     from quorumvault._io.token import NamedToken
     from quorumvault.connection import check_authority
 
     if options.previous_token_file is not None:
-        raise typer.BadParameter("--previous-token-file needs --connection, not --endpoint")
-    endpoints = [Endpoint(parse_url(each, f"--endpoint {each!r}")) for each in urls]
+        raise typer.BadParameter("--previous-token-file needs --connection")
+    endpoints = _endpoints(urls)
     check_authority(ca, "--ca")
     token, claims = _token(source, "--token-file")
     arguments: ClientArguments = {

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import itertools
 import json
+from dataclasses import replace
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 from typer.testing import CliRunner
 
+from quorumvault import Endpoint
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit
+from quorumvault.cli.options import VaultOptions
+from quorumvault.cli.vault_access import vault_access
+from quorumvault_engines.encoding import b64u_encode
 from tests.support.sdk.app_devices import app_entry, token_with
 from tests.support.sdk.served_vault import open_vault, skip_argon2
 
@@ -75,19 +81,119 @@ def test_the_given_name_chooses_the_range(routes):
     assert "--account" in run(line)[1]
 
 
-def test_a_command_says_which_pins_it_does_not_use(served, routes):
+def test_a_command_says_which_options_it_does_not_use(served, routes):
     line = "record status --token-file token"
     assert not any("Warning" in run(f"{line} {route}")[1] for route in routes)
-    assert "signing keys are not checked" in run(f"{line} {' '.join(routes)}")[1]
+    assert "Warning" not in run(f"{line} {routes[0]} {at(served.urls.values())}")[1]
+    assert "--ca is ignored" in run(f"{line} {' '.join(routes)}")[1]
     assert "--ca is ignored" in run(f"{line} {routes[0]} --ca {served.ca}")[1]
+
+
+def at(urls):
+    return " ".join(f"--endpoint {url}" for url in urls)
+
+
+def edit(**fields):
+    Path("app.json").write_text(json.dumps(json.loads(Path("app.json").read_text()) | fields))
+
+
+@pytest.fixture
+def moved(served, routes):
+    """The options for a file with all pins, in which nothing answers at the nodes' addresses."""
+    listed = app_entry(served)["endpoints"]
+    edit(
+        endpoints=[each | {"url": f"https://127.0.0.1:1/{each['node']}"} for each in listed],
+        signing_keys=[b64u_encode(each) for each in served.vault.signing_keys],
+        opaque_public_key=b64u_encode(served.vault.ake_public),
+        nfd_guess=False,
+    )
+    return f"--connection app.json --token-file token {at(served.urls[n] for n in (5, 1, 3))}"
+
+
+def swap_signing_keys():
+    keys = json.loads(Path("app.json").read_text())["signing_keys"]
+    edit(signing_keys=keys[1:] + keys[:1])
+
+
+@pytest.mark.parametrize("signs", [False, True], ids=["a token", "the tenant's key"])
+@pytest.mark.parametrize("kind", ["one vault", "previous", "retired", "ranges"])
+def test_endpoints_change_only_the_addresses_of_the_current_vault(served, moved, kind, signs):
+    edit(tenant=json.loads(served.connection_file().read_text())["tenant"] if signs else None)
+    entry = json.loads(Path("app.json").read_text())
+    other = entry | {"cluster_id": str(uuid4())}
+    ranges = [{"start": "0000", "current": other}, {"start": "8000", "current": entry}]
+    files = {
+        "one vault": entry,
+        "previous": {"current": entry, "previous": other},
+        "retired": {"current": entry, "retired": other["cluster_id"]},
+        "ranges": {"ranges": ranges},  # Bob is in the second range.
+    }
+    Path("app.json").write_text(json.dumps(files[kind]))
+    Path("token").write_text(token_with(sub="bob"))
+    tokens = {"token_file": Path("token"), "previous_token_file": Path("token")}
+    options = VaultOptions(connection_file=Path("app.json"), account="bob", **tokens)
+    urls = ["https://127.0.0.1:2", "https://127.0.0.1:1/4/"]
+    plain, changed = map(vault_access, (options, replace(options, endpoint=urls, ca=Path("no"))))
+    listed = Endpoint("https://127.0.0.1:1/4", node=4, seat=4, dc="dc-4")
+    assert list(changed.arguments["endpoints"]) == [Endpoint(urls[0]), listed]
+    assert changed.default_state == plain.default_state
+    assert changed.previous_state == plain.previous_state
+    assert changed.arguments.keys() == plain.arguments.keys()
+    for name in plain.arguments.keys() - {"endpoints", "token", "previous"}:
+        assert changed.arguments[name] == plain.arguments[name]
+    old, expected = changed.arguments["previous"], plain.arguments["previous"]
+    assert old.endpoints == expected.endpoints if kind == "previous" else old == expected
+
+
+@pytest.mark.slow
+def test_the_files_pins_and_settings_hold_at_fewer_and_reordered_endpoints(served, moved):
+    assert run(f"record register {moved} --password-file password")[0] == 0
+    Path("typo").write_text("caf\u00e9")
+    assert "9 guesses remain" in run(f"record recover {moved} --password-file typo")[1]
+    before = served.vault.active
+    swap_signing_keys()
+    assert "sign" in run(f"record register {moved} --replace --password-file password")[1]
+    assert served.vault.active == before
+
+
+@pytest.mark.slow
+def test_a_profile_saves_the_endpoints_together_with_their_file(served, moved):
+    Path("store").mkdir()
+    assert run(f"backup enable --storage store {moved} --password-file password")[0] == 0
+    change = "backup change-password --password-file password"
+    assert run(change)[0] == 0
+    before = served.vault.active
+    swap_signing_keys()
+    assert "sign" in run(change)[1]
+    assert served.vault.active == before
+
+
+@pytest.mark.slow
+def test_a_profile_with_endpoints_keeps_the_account_whose_tokens_its_file_signs(served, routes):
+    vault = f"--connection {served.connection_file()} --account al {at(served.urls.values())}"
+    assert run(f"backup enable --storage store {vault} --password-file password")[0] == 0
+    assert run("backup change-password --password-file password")[0] == 0
+
+
+@pytest.mark.slow
+def test_endpoints_displace_the_file_of_the_environment_or_a_profile(routes, monkeypatch):
+    enable = "backup enable --storage store --token-file token --password-file password"
+    assert run(f"{enable} {routes[0]}")[0] == 0
+    edit(cluster_id=str(uuid4()))
+    code, said = run(f"backup change-password --password-file password {routes[1]}")
+    assert (code, "signing keys are not checked" in said) == (0, True), said
+    monkeypatch.setenv("QUORUMVAULT_CONNECTION", "app.json")
+    for line in ("record status --token-file token", "backup status --guesses"):
+        code, said = run(f"{line} {routes[1]}")
+        assert (code, "signing keys are not checked" in said) == (0, True), said
 
 
 @pytest.mark.slow
 def test_a_profile_whose_account_is_only_a_label_keeps_working(served, routes):
     profile = "--profile laptop"
-    vault = f"{' '.join(routes)} --token-file token --account laptop"
+    vault = f"{routes[1]} --token-file token --account laptop"
     Path("store").mkdir()
     code, said = run(f"backup enable {profile} --storage store {vault} --password-file password")
-    assert (code, "signing keys are not checked" in said) == (0, True), said
+    assert code == 0, said
     assert run(f"backup disable {profile} --yes --delete-copies --delete-vault-key")[0] == 0
     assert served.vault.active is None

@@ -42,8 +42,9 @@ Commands and nodes refuse invalid input before they contact the vault or an HSM,
   the name of either file ends in `.verbatim`, it is read
   [as release 0.1.0 read it](older-releases.md#notes-on-010).
 - A prompt for a secret removes the terminal's markers around pasted text, and asks again if a
-  control character remains. A [password with such codes](../backup/troubleshooting.md#the-right-password-is-refused)
-  must come from a file. On a terminal, `-` as the file of a password or of the digits means the prompt.
+  control character remains. A password with such codes must
+  [come from a file](../backup/troubleshooting.md#the-right-password-is-refused). On a terminal,
+  `-` as the file of a password or of the digits means the prompt.
 - A command asks before it spends a guess on a typed password that it has just seen refused, or that
   looks like the 64 digits. `backup` also asks before each of the last three guesses, and `record`
   before the last one. Without a terminal, those guesses need `--yes`.
@@ -72,6 +73,12 @@ These tell `record` and `backup` where the vault is and which account to use. Gi
 and `--token-file`. If the connection file has the tenant's private key, as in the demo, `--account`
 can replace the token. Without a connection file, give `--endpoint`, `--ca` and `--token-file`.
 `--token-command` can always replace `--token-file`.
+
+With `--connection` on the same command line, `--endpoint` changes only the addresses of the
+account's current vault. The file's CA, pins and settings stay, and `backup` saves both options.
+An address that the file lists keeps its node and seat. Any other address may lead to any node of
+that vault, so the order does not matter. Without `--connection`, `--endpoint` displaces the file of
+a profile or of `$QUORUMVAULT_CONNECTION`, and warns that its pins are not checked.
 """
 _OUTPUT: Final = (
     "- `--output text|json`, `-o`: Text for people (the default) or JSON. `table` is another name "

@@ -308,14 +308,12 @@ def merge(former: Settings, options: BackupOptions) -> Settings:
     if options.storage_option:
         changes["storage_options"] = saved_settings.storage_options(options.storage_option)
     if isinstance(options, BackupVaultOptions):
-        if options.endpoint:
-            changes |= {
-                "endpoints": tuple(options.endpoint),
-                "connection": None,
-                "previous_token_file": None,
-            }
-        elif options.connection_file is not None:
-            changes |= {"connection": absolute(options.connection_file), "endpoints": ()}
+        if options.connection_file is not None:
+            endpoints = tuple(options.endpoint or ())
+            changes |= {"connection": absolute(options.connection_file), "endpoints": endpoints}
+        elif options.endpoint:
+            endpoints = tuple(options.endpoint)
+            changes |= {"connection": None, "endpoints": endpoints, "previous_token_file": None}
         for name, path in (
             ("ca", options.ca),
             ("token_file", options.token_file),
@@ -412,8 +410,9 @@ def _vault_opener(
     settings: Settings, options: BackupOptions, tokens: Callable[[], str] | None
 ) -> Callable[[Path], Vault]:
     """Opens the vault when it is needed; with 64 digits it never is."""
-    if settings.endpoints and not (isinstance(options, BackupVaultOptions) and options.account):
-        # Beside endpoints, the saved name may be only a label, and a profile cannot change it.
+    is_named = isinstance(options, BackupVaultOptions) and options.account
+    if settings.connection is None and not is_named:
+        # Without a file, the saved name may be only a label, and a profile cannot change it.
         settings = msgspec.structs.replace(settings, account=None)
     wanted = _vault_options(settings, _timeout_s(options))
     return lambda state: vault_access(wanted, tokens).open_vault(state)
