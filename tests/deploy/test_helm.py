@@ -55,7 +55,11 @@ class Site:
             "clusterFile": "\ufeff" + (root / "cluster.json").read_text().replace("\n", "\r\n"),
             "config": tenant_tables.as_toml(tenant_tables.first(("my-app", "probe"))),
             "files": {"my-app.pem": pem, "probe.pem": pem},
-            "hsm": {"module": str(softhsm_module()), "tokenLabel": "site's $token"},
+            "hsm": {
+                "module": str(softhsm_module()),
+                "tokenLabel": "site's $token",
+                "softhsm": True,
+            },
         }
         (root / "site.yaml").write_text(yaml.safe_dump(values))
 
@@ -248,6 +252,15 @@ def test_the_network_policy_never_opens_the_ops_port_to_everybody(site):
     assert rules("") == {8443: None, 7443: None, 9443: None}
     named = rules("networkPolicy.opsFrom[0].ipBlock.cidr=10.0.0.0/8")
     assert named[9090] == [{"ipBlock": {"cidr": "10.0.0.0/8"}}]
+
+
+def test_the_sample_for_a_new_site_chooses_a_real_hsm(site):
+    values = site.root / "sample.yaml"
+    values.write_text(re.search(r"(?m)^hsm: .*", PAGE.read_text())[0])
+    argv = ["helm", "template", "vault", CHART, "-f", site.root / "site.yaml", "-f", values]
+    rendered = subprocess.check_output(argv, text=True)
+    assert 'module = "/opt/vendor/libpkcs11.so"' in rendered
+    assert "/var/lib/quorumvault-token" not in rendered
 
 
 @pytest.mark.parametrize("options", [(), ("--is-upgrade",)])

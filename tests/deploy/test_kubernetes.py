@@ -20,7 +20,10 @@ from tests.support.releases import COMMITS, LATEST
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(5400)]
 
-PREPARE, PROVISION, START = PAGE["Install"]
+_PREPARE, _PROVISION, START = PAGE["Install"]
+# The page names these two additions for SoftHSM.
+PREPARE = _PREPARE.replace("quorumvault-provision", "quorumvault-provision --from-file=so-pin")
+PROVISION = f"{_PROVISION.strip()} --init-token"
 SERVICES_VALUES, START_SERVICES = PAGE["Backup service and probe"]
 STOP = "deploy --set maintenance=true"
 STORAGE = f"webdav://{ADDRESS}:8080/vault"
@@ -101,7 +104,7 @@ def prepare(seat: int) -> str:
 def provision(sites: Sites, seat: int, options: str = "", further_secret: str = "") -> None:
     name = "secret quorumvault-provision"
     said = sites.at(seat, prepare(seat).replace(name, f"{name} {further_secret}"))
-    command = PROVISION.strip().replace("node-1", f"node-{sites.ids[seat]}")
+    command = PROVISION.replace("node-1", f"node-{sites.ids[seat]}")
     assert command.replace("kubectl", f"kubectl -n site-{seat}") in said
     sites.serve_requests(seat)
     sites.wait_for_pod(seat)

@@ -9,6 +9,7 @@ node:
 nodeId: 0
 clusterFile: ""
 # Required for a node: further sections of node.toml (docs/reference/configuration.md), with at least one [[tenants]].
+# 'site unpack' writes them. Give a new tenant a name, max_auth_age_s and guesses_per_sign_in (docs/apps/tokens.md).
 config: ""
 # Files beside node.toml by name, such as the tenants' public keys. They are not kept secret.
 files: {}
@@ -30,6 +31,7 @@ tlsFiles:
   cert: cert.pem
   key: key.pem
 
+# Set these for a new site. The defaults mean SoftHSM, because an upgrade cannot change a node's volumes.
 # For a hardware HSM, add its PKCS#11 library to the image, and provision without --init-token.
 hsm:
   module: /usr/lib/softhsm/libsofthsm2.so

@@ -25,7 +25,11 @@ UNPACK, SITE_VALUES, FUNCTIONS = PAGE["Prepare"]
 SERVICES = 6
 """The number of the namespace with the probe and the backup service."""
 HOSTS = {f"vault{seat}.test": f"10.210.0.{seat}" for seat in SEATS}
-SMALL = {"resources": {"requests": {"cpu": "100m"}}, "persistence": {"size": "1Gi"}}
+FOR_A_TEST = {
+    "resources": {"requests": {"cpu": "100m"}},
+    "persistence": {"size": "1Gi"},
+    "hsm": {"softhsm": True},
+}
 
 
 def at_once(task: Callable[[int], object], seats: Iterable[int] = SEATS) -> None:
@@ -88,7 +92,9 @@ class Sites:
         )
         for seat in SEATS:
             self.at(seat, "for name in pin so-pin; do openssl rand -hex 12 > $name; done")
-            self.set_values(seat, **yaml.safe_load(SITE_VALUES) | SMALL | {"image": self.image})
+            self.set_values(
+                seat, **yaml.safe_load(SITE_VALUES) | FOR_A_TEST | {"image": self.image}
+            )
             self.hand_out(seat)
         self.hand_out(SERVICES)
 
