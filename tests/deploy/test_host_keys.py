@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from pathlib import PurePath
 
 import pytest
@@ -41,6 +42,15 @@ def test_the_stacks_backups_and_restores_share_a_volume_for_it(name):
     [operator] = re.findall(r"(?m)^operator=(\S+)", (scripts / "shared.sh").read_text())
     [state] = re.findall(r"(?m)^export XDG_STATE_HOME=(\S+)", (scripts / "operate.sh").read_text())
     assert is_on_a_volume(state.replace("$operator", operator), service("docker-compose.yml", name))
+
+
+@pytest.mark.parametrize(("file", "counts"), [("known_hosts", False), ("key.pem", True)])
+def test_a_saved_host_key_is_not_taken_for_the_rest_of_a_vault(tmp_path, file, counts):
+    """The first `make up` tries the storage before it creates the vault."""
+    (tmp_path / file).touch()
+    script = (DEPLOY / "image/scripts/prepare.sh").read_text()
+    [search] = re.findall(r'found=\$\(find .*"\$operator" (.*)\)', script)
+    assert bool(subprocess.check_output(["/usr/bin/find", tmp_path, *search.split()])) == counts
 
 
 def test_the_unit_may_write_it_in_the_home_of_its_user():

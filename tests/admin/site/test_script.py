@@ -47,6 +47,7 @@ def run(*words, connection="", typed="", **docker):
         [*BASH, ROOT / "deploy/site/quorumvault", *words],
         env={
             "PATH": f"{Path.cwd()}:{os.defpath}",
+            "HOME": str(Path("home").absolute()),
             "QUORUMVAULT_CONNECTION": connection,
             "QUORUMVAULT_SITE": "machine",
         },
@@ -79,6 +80,18 @@ def test_an_absolute_path_comes_with_the_files_that_belong_to_it(given, seen, as
         f"/work{Path.cwd()}",
         str(Path(seen).absolute()),
     ]
+
+
+@pytest.mark.parametrize("has_home", [True, False])
+@pytest.mark.parametrize(
+    "words", ["cluster backups sftp://nas/x", "cluster restore --from=ssh://nas"]
+)
+def test_a_host_key_is_saved_in_the_operators_home_or_nowhere(words, has_home):
+    if not has_home:
+        Path("home").touch()
+    state, printed = Path("home/.local/state").absolute(), run(*words.split()).stdout
+    assert f"\nXDG_STATE_HOME={state}\n" in printed
+    assert re.findall(r'"target=(.*)"', printed)[1:] == [f"{state}/quorumvault"] * has_home
 
 
 @pytest.mark.parametrize("given", ["../offline/ca.key", "link/ca.key"])
