@@ -163,9 +163,9 @@ def test_each_tenant_of_an_app_that_lacks_a_sign_in_limit_is_named(copy):
     tables = (f'\n[[tenants]]\niss = "{iss}"\n{key}\n{each}\n' for iss, each in limits.items())
     copy.config.write_text(copy.config.read_text() + "".join(tables))
     _, findings = examined(copy)
-    assert bad(findings, "warn") == {"sign-in limits"}
+    assert not bad(findings, "warn")
     assert "for 'none', 'age', 'guesses', so" in findings["sign-in limits"]["found"]
-    assert f"{age} and {guesses}" in findings["sign-in limits"]["next_step"]
+    assert f"{age} and {guesses}" in findings["sign-in limits"]["found"]
 
 
 def test_the_key_of_the_hsm_is_shown_and_compared_with_a_connection_file(copy):

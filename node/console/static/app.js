@@ -106,7 +106,8 @@ function showAlarms(alarms, lockouts) {
   const all = [...alarms];
   if (lockouts > LOCKOUTS) {
     const text = `${plural(lockouts, "account was", "accounts were")} locked in 15 minutes`;
-    all.unshift({ severity: "critical", text, runbook: "LockoutSpike" });
+    // A day after a restart, the locks of a whole day come at once, even without an attack.
+    all.unshift({ severity: "warning", text, runbook: "LockoutSpike" });
   }
   setText(byId("alarms-count"), all.length || "");
   setText(byId("alarms-none"), "None.");
