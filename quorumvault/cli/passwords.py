@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 _STORED_WITH_CODES: Final = (
     "This prompt uses neither paste markers nor control characters. If the password was stored with"
-    " them, give it with --password-file: see docs/backup/troubleshooting.md, The right password is"
-    " refused."
+    " them, give it with --password-file"
+    " (docs/backup/troubleshooting.md, The right password is refused)."
 )
 _LINE_OF_DIGITS: Final = re.compile(r"(?i)(?:[0-9a-f]{4} ){3}[0-9a-f]{4}")
 """The digits are shown in four lines, and a prompt reads only the first line of a paste."""
