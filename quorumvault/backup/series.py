@@ -134,6 +134,11 @@ class Series:
             ) from error
         raise DeviceStateError(f"{self._path} has a newer format: update quorumvault")
 
+    @property
+    def is_saved(self) -> bool:
+        """Whether this device has ever stored or removed a manifest under its key."""
+        return self._path.exists()
+
     def save(self) -> None:
         """Write the series; it is durable on return."""
         try:

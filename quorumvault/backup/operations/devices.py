@@ -81,6 +81,7 @@ def forget(parts: Parts, device: str) -> Device:
             # look rolled back once these backups are gone.
             rest = (each.generation for each in catalog.backups if each not in backups)
             parts.manager.update(generation=min(profile.generation, max(rest, default=0)))
+        Series(parts.device.folder).save()  # so that `disable` deletes the data that is left
         note_forgotten(catalog, series)
         # Delete the newest backup last. It has the device's current name, so an interrupted call
         # can be repeated with that name.

@@ -97,6 +97,7 @@ def disable(
         delete_copies=delete_copies,
         stored_folders=stored_folders,
         other_devices=owners.others,
+        has_written=bool(owners.own) or Series(parts.device.folder).is_saved,
         lacks_own_backups=_lacks_own(parts, owners, change),
     )
     plan = plan_deletion(facts)

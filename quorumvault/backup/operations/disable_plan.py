@@ -6,9 +6,10 @@ neither can be brought back:
 1. **This device's manifests**, if the user asks for that.
 2. **The folders of its keys.** They hold the chunks and manifests of every device with these keys.
 
-The invariant: the folders stay if another device has backups in this storage. The plan is only as
-good as its listing, which may lack a device's first backup for a while. So `disable` waits and
-lists again before it deletes folders.
+The invariant: the folders stay if another device has backups in this storage. They also stay if
+this device has written nothing, because their data is then another device's, whose manifests may
+not have been synchronised yet. A listing may lack a device's first backup for a while, so `disable`
+waits and lists again before it deletes folders.
 
 The vault's record is no part of the plan. It serves every storage of the account, so no listing
 can show that nobody needs it. Only the user's explicit request deletes it.
@@ -26,6 +27,11 @@ COPIES_ELSEWHERE: Final = Notice(
     "Some backups of this device were not in this storage. On another disk or at a former provider"
     " they stay, encrypted: delete the folders qv1-… and qv2-… there, if nobody else uses them.",
 )
+NOTHING_WRITTEN: Final = Notice(
+    "other-devices",
+    "This device has made no backup, so the folder of its key stays in the storage. It may hold"
+    " another device's backup that has not fully arrived. If it does not, delete it by hand.",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +42,7 @@ class DisableFacts:
         delete_copies: the user wants this device's backups to be deleted.
         stored_folders: the folders of this device's keys that are in the storage.
         other_devices: the names of the other devices that have backups in those folders.
+        has_written: this device has made a backup, or removed those of another device.
         lacks_own_backups: some confirmed backups of this device are not in this storage.
 
     """
@@ -43,6 +50,7 @@ class DisableFacts:
     delete_copies: bool
     stored_folders: tuple[str, ...]
     other_devices: tuple[str, ...]
+    has_written: bool
     lacks_own_backups: bool
 
 
@@ -63,7 +71,7 @@ class DisablePlan:
 
 def plan_deletion(facts: DisableFacts) -> DisablePlan:
     """Decide what to delete."""
-    deletes_own_manifests = facts.delete_copies and bool(facts.stored_folders)
+    deletes_own_manifests = facts.delete_copies and facts.has_written and bool(facts.stored_folders)
     return DisablePlan(
         deletes_own_manifests=deletes_own_manifests,
         deletes_key_folders=deletes_own_manifests and not facts.other_devices,
@@ -75,6 +83,8 @@ def _notices(facts: DisableFacts) -> tuple[Notice, ...]:
     notices = []
     if facts.other_devices:
         notices.append(_others_stay(facts))
+    elif facts.delete_copies and facts.stored_folders and not facts.has_written:
+        notices.append(NOTHING_WRITTEN)
     if facts.delete_copies and facts.lacks_own_backups:
         notices.append(COPIES_ELSEWHERE)
     return tuple(notices)

@@ -82,6 +82,30 @@ def test_the_request_alone_decides_whether_the_vault_keeps_the_key(
     assert user.vault.active is None if is_requested else whole(joined(user, "new", needed_in))
 
 
+@pytest.mark.parametrize("lock", ["password", "digits"])
+def test_a_folder_whose_manifests_have_not_been_synchronised_yet_keeps_its_data(user, lock):
+    late = {path: user.fresh("late") for path in user.storage.glob("*/[ms]*s")}
+    for path, place in late.items():
+        path.rename(place)
+    laptop = user.phone("laptop")
+    if lock == "password":
+        laptop.recover_with_password(PASSWORD)
+    else:
+        laptop.recover_with_digits(user.key().hex())
+    ended = laptop.disable(delete_copies=True)
+    assert (ended.removed_objects, codes(ended)[0]) == (0, "other-devices")
+    for path, place in late.items():
+        place.rename(path)
+    assert whole(joined(user, "new"))
+
+
+def test_a_new_device_erases_everything_once_it_has_forgotten_the_lost_one(user):
+    laptop = joined(user, "laptop")
+    laptop.forget("phone")
+    assert laptop.disable(delete_copies=True, delete_vault_key=True).notices == ()
+    assert (user.key_folders(), user.vault.active) == ([], None)
+
+
 def test_the_request_is_met_while_the_disk_is_away(user):
     user.storage.rename(user.root / "drawer")
     assert user.phone().disable(delete_copies=False, delete_vault_key=True).record_deleted
