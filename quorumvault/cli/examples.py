@@ -205,7 +205,11 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "backup status": ("quorumvault backup status --guesses",),
     "backup change-password": ("quorumvault backup change-password",),
     "backup switch": ("quorumvault backup switch --key", "quorumvault backup switch --password"),
-    "backup new-key": ("quorumvault backup new-key", "quorumvault backup new-key --leaked"),
+    "backup new-key": (
+        "quorumvault backup new-key",
+        "quorumvault backup new-key --old-digits-file /mnt/stick/old-digits.txt",
+        "quorumvault backup new-key --leaked",
+    ),
     "backup recover": (
         "quorumvault backup recover",
         "quorumvault backup recover --key --storage /mnt/stick/phone",
@@ -216,7 +220,10 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
         "quorumvault backup forget old-phone",
         "quorumvault backup forget --backup 12 --backup 13 --now",
     ),
-    "backup disable": ("quorumvault backup disable --delete-copies",),
+    "backup disable": (
+        "quorumvault backup disable --keep-copies",
+        "quorumvault backup disable --delete-copies --delete-vault-key",
+    ),
     "chaos drill": ("quorumvault chaos drill --connection probe.json --html drill.html",),
     "chaos inject": (
         "quorumvault chaos inject kill 1 2 --connection connection.json",

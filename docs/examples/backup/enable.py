@@ -40,7 +40,7 @@ def main() -> int:
             except WeakPassword as weak:
                 print(weak)
                 continue
-            except AlreadyEnabled as already:  # on this device, or the storage has a backup
+            except AlreadyEnabled as already:  # on this device, or the vault has a key to recover
                 print(already)
                 return 8
             except Unavailable as error:

@@ -51,8 +51,8 @@ How is the backup's key to be protected?
             password manager. No vault is used; anybody with
             the digits and the backup can read the files."""
 OTHER_STORAGES: Final = (
-    "Other disks and storages of this account will open only with the 64 digits of the old key,"
-    " until their next backup under the new key."
+    "Any other disk or storage of this account will open only with the 64 digits of the old key,"
+    " until its next backup under the new key."
 )
 LOCKING: Final = "Protecting the key at three data centers …"
 
