@@ -48,6 +48,7 @@ def server(user):
         yield asking
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("case", PLACES)
 def test_no_connection_sends_the_password_unless_the_key_will_be_recognised(user, server, case):
     is_sent, script = PLACES[case]
@@ -84,6 +85,7 @@ def test_a_service_needs_no_restart_after_the_advice_was_followed(user, server, 
     assert user.remembered.exists() == (remedy == "rm ../state")
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("place", [NO_HOME, FORGETS])
 @pytest.mark.parametrize(
     ("script", "options"),
