@@ -97,9 +97,9 @@ def test_an_interrupted_guess_is_continued_and_counted_once(sdks):
 @pytest.mark.parametrize("step", [r"PUT \S+: 20", r"POST \S+/activation: 20"], ids=["PUT", "POST"])
 def test_an_interrupted_registration_is_finished(sdks, step):
     one, other = sdks
-    if "activation" in step:  # a first key needs no such request
+    if replaces := "activation" in step:  # a first key needs no such request
         one("register", "earlier")
-    assert one("register", "right", dies_after=step) == "died"
+    assert one("replace" if replaces else "register", "right", dies_after=step) == "died"
     assert other("resume_registration") == "registered"
     assert one("status") == ["active", 10, True]
     assert len(bytes.fromhex(other("recover", "right", device="new phone"))) == 32

@@ -46,7 +46,10 @@ def main(connection, account, state_file, dies_after, method, *passwords) -> Non
     log.addFilter(die_if_due)
     with Vault.from_connection(connection, account, state_file=state_file) as vault:
         try:
-            report(plain(getattr(vault, method)(*passwords)))
+            if method == "replace":
+                report(plain(vault.register(*passwords, replace=True)))
+            else:
+                report(plain(getattr(vault, method)(*passwords)))
         except VaultError as error:
             sys.stderr.write(f"{error}\n")
             report(plain(error))
