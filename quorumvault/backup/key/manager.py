@@ -233,7 +233,13 @@ class KeyManager(KeySteps):
         """Seal the current key under the one that is about to replace it; raises KeyUnknown."""
         profile = self._device.load()
         link = make_link(self.key(profile), successor, leaked=leaked)
-        others = (each for each in profile.former if each.name != link.name)
+        others = [each for each in profile.former if each.name != link.name]
+        is_pending = isinstance(profile.change, NewKey) and (
+            profile.change.key_id == successor.key_id.hex()
+        )
+        if is_pending and not leaked:
+            # A call that failed under an earlier key must not make this one erase backups.
+            others = [one for one in others if not (one.leaked and one.is_under(successor.folder))]
         self._save(profile, former=(*others, link))
 
     def update_new_key(self, change: NewKey, **changes: object) -> None:

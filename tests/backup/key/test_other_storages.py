@@ -170,3 +170,19 @@ def test_the_asynchronous_calls_take_the_answers(user):
 
     asyncio.run(change())
     assert opens_disk(user)
+
+
+@pytest.mark.parametrize("leaked", [False, True])
+def test_a_refused_report_of_a_leak_does_not_make_a_later_new_key_erase_backups(user, leaked):
+    """Both calls use the same pending key, but the desktop's own key changes between them."""
+    [first] = at_disk(user).list()
+    replace_key(user)
+    with pytest.raises(AlreadyEnabled):
+        at_disk(user).new_key([user.data], password=OTHER_PASSWORD, leaked=True)
+    at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+    at_disk(user).new_key(
+        [user.data], password=OTHER_PASSWORD, leaked=leaked, no_other_storage=True
+    )
+    new = at_disk(user, "new")
+    new.recover_with_password(OTHER_PASSWORD)
+    assert (first.backup_id in {each.backup_id for each in new.list()}) != leaked
