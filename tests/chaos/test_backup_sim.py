@@ -8,7 +8,8 @@ from tools.backup_sim import events
 from tools.backup_sim.check import check
 from tools.backup_sim.drive import Drive
 from tools.backup_sim.expected import Expected, Version
-from tools.backup_sim.household import Household, LostError
+from tools.backup_sim.home import LostError
+from tools.backup_sim.household import Household
 from tools.backup_sim.play import Plan, play
 from tools.backup_sim.repeatable import repeatable
 

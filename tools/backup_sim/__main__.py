@@ -1,6 +1,7 @@
 """Plays nights of backups with ordinary mishaps, and checks that every file comes back.
 
 python -m tools.backup_sim --seeds 1..20 --nights 100
+python -m tools.backup_sim --seeds 1..200 --nights 30 --several-storages
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import logging
 import multiprocessing
 import sys
 import time
+from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 
@@ -25,18 +27,28 @@ def main() -> int:
     parser.add_argument(
         "--reduce", action="store_true", help="leave out the mishaps that a loss does not need"
     )
+    parser.add_argument(
+        "--several-storages",
+        action="store_true",
+        help="play households with a provider, two folders and two disks, of which one is away",
+    )
     given = parser.parse_args()
     results = []
     # Python 3.14 no longer forks by default, and other processes would not find this module.
     with ProcessPoolExecutor(given.jobs, multiprocessing.get_context("fork")) as pool:
-        run = partial(_run, nights=given.nights, reduced=given.reduce)
-        for result, text in pool.map(run, given.seeds):
+        plans = (
+            Plan(seed, given.nights, several_storages=given.several_storages)
+            for seed in given.seeds
+        )
+        for result, text in pool.map(partial(_run, reduced=given.reduce), plans):
             results.append(result)
             sys.stdout.write(text)
             sys.stdout.flush()
     backups = sum(result.backups_removed for result in results)
     chunks = sum(result.chunks_removed for result in results)
     lost = sum(bool(result.lost) for result in results)
+    commands = sum((result.commands for result in results), Counter[str]())
+    sys.stdout.writelines(f"{count:7} {name}\n" for name, count in sorted(commands.items()))
     sys.stdout.write(
         f"{len(results)} seeds, {lost} with a loss; {backups} backups and {chunks} chunks expired\n"
     )
@@ -50,11 +62,11 @@ def _seeds(text: str) -> range:
     return range(int(first), int(last or first) + 1)
 
 
-def _run(seed: int, *, nights: int, reduced: bool) -> tuple[Result, str]:
+def _run(plan: Plan, *, reduced: bool) -> tuple[Result, str]:
     """Play a seed; returns the result and what to print."""
     logging.disable(logging.WARNING)  # the client warns of each mishap
-    began = time.process_time()
-    result = play(Plan(seed, nights))
+    began, seed = time.process_time(), plan.seed
+    result = play(plan)
     took = f"{time.process_time() - began:.1f} s of CPU"
     if not result.lost:
         return result, f"seed {seed}: every file came back ({took})\n"

@@ -9,7 +9,7 @@ from unittest.mock import patch
 from quorumvault import VaultError
 from quorumvault.backup import BackupError
 from tools.backup_sim.device import Device, read_files
-from tools.backup_sim.household import WORKERS, LostError, offered
+from tools.backup_sim.home import WORKERS, LostError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -62,9 +62,10 @@ def _not_restored(
             hints = (home.hints.get(version.content, b"") for version in missing)
             summary = left.pop(next((each for each in hints if each in left), [*left][-1]))
             target = device.root / summary.backup_id.hex()
-            name = offered(backup.restore, device=getattr(summary, "device", None))
             try:
-                backup.restore(target, generation=summary.generation, workers=WORKERS, **name)
+                backup.restore(
+                    target, generation=summary.generation, device=summary.device, workers=WORKERS
+                )
             except BackupError as error:
                 home.say(f"backup {summary.generation}: {type(error).__name__}: {error}")
                 continue

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from tools.backup_sim.device import Device
+    from tools.backup_sim.home import Home
     from tools.backup_sim.household import Household
 
 Draws: TypeAlias = random.Random
@@ -32,7 +33,7 @@ def play_day(home: Household, draws: Draws) -> None:
         mishap(home, draws)
 
 
-def use_devices(home: Household, draws: Draws) -> None:
+def use_devices(home: Home, draws: Draws) -> None:
     """An ordinary day: the owner creates, changes, deletes and renames files."""
     for device in home.awake():
         _use(home, device, draws)
@@ -46,7 +47,7 @@ def mishap(home: Household, draws: Draws) -> None:
         event(home, draws.choice(awake), draws)
 
 
-def _use(home: Household, device: Device, draws: Draws) -> None:
+def _use(home: Home, device: Device, draws: Draws) -> None:
     for source in device.sources:
         if source not in device.hidden and draws.random() < 0.4:
             home.write(device, f"{source}/{draws.choice('abc')}/{home.night}.jpg")
@@ -115,7 +116,7 @@ def bad_edit(home: Household, device: Device, draws: Draws) -> None:
 # ------------------------------------------------------------ devices
 
 
-def killed(home: Household, device: Device, draws: Draws) -> None:
+def killed(home: Home, device: Device, draws: Draws) -> None:
     """The app is killed during its next call."""
 
     def kill() -> None:
@@ -124,12 +125,13 @@ def killed(home: Household, device: Device, draws: Draws) -> None:
     home.drive.interrupt(device.name, draws.randrange(REQUESTS), kill)
 
 
-def _perhaps_killed(home: Household, device: Device, draws: Draws) -> None:
+def perhaps_killed(home: Home, device: Device, draws: Draws) -> None:
+    """Some of the owner's commands are killed."""
     if draws.random() < 0.3:
         killed(home, device, draws)
 
 
-def asleep(home: Household, device: Device, draws: Draws) -> None:
+def asleep(home: Home, device: Device, draws: Draws) -> None:
     """The device is off for days or weeks."""
     device.asleep_until = home.night + draws.choice((2, 4, 10, 25))
     home.say(f"{device}: off until night {device.asleep_until}")
@@ -208,7 +210,7 @@ def replaced(home: Household, device: Device, draws: Draws) -> None:
     new = home.add(f"{device}-new-{home.night}", list(device.sources), draws.choice(KEEP_DAYS))
     home.say(f"{new}: replaces {device}")
     home.attempt(home.turn_on, new)
-    _perhaps_killed(home, new, draws)
+    perhaps_killed(home, new, draws)
     only = [draws.choice(device.sources)] if draws.random() < 0.3 else []
     home.attempt(partial(home.move_in, device, only), new)
 
@@ -219,7 +221,7 @@ def part_restored(home: Household, device: Device, draws: Draws) -> None:
     source = draws.choice(device.sources)
     if source in device.hidden:
         return
-    _perhaps_killed(home, device, draws)
+    perhaps_killed(home, device, draws)
     home.say(f"{device}: {path} is restored to {source}")
     home.attempt(partial(home.restore, f"{source}/restored-{home.night}", [path]), device)
 
@@ -271,14 +273,14 @@ def forget(home: Household, device: Device, draws: Draws) -> None:
     """The backups of a device are removed; most often of one that is lost."""
     others = [other for other in home.devices if other is not device]
     other = draws.choice([other for other in others if other.lost] or others)
-    _perhaps_killed(home, device, draws)
+    perhaps_killed(home, device, draws)
     home.attempt(partial(home.forget, other), device)
 
 
 def new_key(home: Household, device: Device, draws: Draws) -> None:
     """The owner makes a new key, perhaps because the old one has leaked."""
     leaked = draws.random() < 0.3
-    _perhaps_killed(home, device, draws)
+    perhaps_killed(home, device, draws)
     home.say(f"{device}: makes a new key{', as the old one leaked' if leaked else ''}")
     home.attempt(partial(home.new_key, leaked=leaked), device)
 
@@ -288,7 +290,7 @@ def disable(home: Household, device: Device, draws: Draws) -> None:
     delete = draws.random() < 0.5
     if all(version.device == device.name for version in home.expected.last_owned):
         return
-    _perhaps_killed(home, device, draws)
+    perhaps_killed(home, device, draws)
     home.say(f"{device}: backups are turned off{', and its copies deleted' if delete else ''}")
     home.attempt(partial(home.disable, delete_copies=delete), device)
     device.off_until = home.night + draws.randrange(5)

@@ -2,29 +2,26 @@
 
 from __future__ import annotations
 
-import inspect
-import random
 import shutil
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
 from quorumvault import VaultError
 from quorumvault.backup import Backup, BackupError, SourceError
-from tools.backup_sim.clock import DAY_S, START_S, Clock
-from tools.backup_sim.device import Device
-from tools.backup_sim.drive import URL, Drive, Killed
+from tools.backup_sim.drive import URL, Killed
 from tools.backup_sim.expected import Expected
+from tools.backup_sim.home import WORKERS, Home, LostError
 from tools.backup_sim.locks import Paper, Password
 
 if TYPE_CHECKING:
+    import random
     from collections.abc import Callable
     from pathlib import Path
 
+    from tools.backup_sim.device import Device
     from tools.backup_sim.locks import Lock
 
-WORKERS: Final = 1
-"""One thread, so that the requests of a seed come in the same order each time."""
 LATE_S: Final = 23 * 3_600.0
 """Less than half of the three days after which unused objects may be removed."""
 COPY_NIGHTS: Final = 10
@@ -33,42 +30,22 @@ NOTICE_NIGHTS: Final = 7
 """The owner reads what the app says once a week."""
 
 
-class LostError(Exception):
-    """A file did not come back."""
-
-
-def offered(call: Callable[..., object], **arguments: Any) -> dict[str, Any]:
-    """Those arguments that this version of the client has."""
-    parameters = inspect.signature(call).parameters
-    return {name: value for name, value in arguments.items() if name in parameters}
-
-
-class Household:
+class Household(Home):
     """All devices, their owner, and the provider.
 
     Attributes:
         lock: digits in every second seed, otherwise a password.
         troubles: states of the drive, each with the night on which it ends.
-        log: what happened.
-        commands: those of the owner that were completed.
         hints: the id of the last backup that should have read a content; the check tries it first.
 
     """
 
     def __init__(self, root: Path, seed: int, without: frozenset[int] = frozenset()) -> None:
-        self.root = root
-        self.seed = seed
-        self.without = without
-        self.clock = Clock()
-        self.drive = Drive(self.clock)
+        super().__init__(root, seed, without)
         self.expected = Expected()
-        self.devices: list[Device] = []
         self.lock: Lock = Paper() if seed % 2 else Password()
         self.troubles: dict[str, int] = {}
-        self.log: list[str] = []
         self.hints: dict[bytes, bytes] = {}
-        self.commands: set[str] = set()
-        self.night = 0
         self._rolled_back: dict[bytes, int] = {}
         self._copy_storage()
 
@@ -83,10 +60,6 @@ class Household:
         self.drive.unreachable = "away" in self.troubles
         self.drive.full = "full" in self.troubles
         self.drive.late_s = LATE_S if "late" in self.troubles else 0.0
-
-    def say(self, text: str) -> None:
-        """Note what happened."""
-        self.log.append(f"night {self.night}: {text}")
 
     # ------------------------------------------------------------ nights
 
@@ -106,11 +79,8 @@ class Household:
         self._back_up_all(self._next_day())
 
     def _next_day(self) -> random.Random:
-        self.night += 1
-        self.clock.now_s = max(self.clock.now_s, START_S + self.night * DAY_S)
-        draws = random.Random(f"{self.seed}/{self.night}")  # noqa: S311 - a seed reproduces
+        draws = self.begin_day()
         self._set_drive()
-        self.drive.drop_traces()
         self._settle(draws)
         return draws
 
@@ -131,15 +101,6 @@ class Household:
             if device.unfinished is not None and draws.random() < 0.5:
                 self.attempt(partial(self._until_done, device.unfinished), device)
 
-    def awake(self) -> list[Device]:
-        """The devices that make a backup tonight, if nothing stops them."""
-        return [
-            device
-            for device in self.devices
-            if not (device.lost or device.running)
-            and max(device.asleep_until, device.off_until) <= self.night
-        ]
-
     def _copy_storage(self) -> None:
         self._copy = self.drive.copy(), dict(self.expected.last_owned), self.night
 
@@ -154,18 +115,6 @@ class Household:
 
     # ------------------------------------------------------------ devices
 
-    def add(self, name: str, sources: list[str], keep_days: int) -> Device:
-        """Buy a device."""
-        device = Device(name, self.root / name, keep_days, sources)
-        self.devices.append(device)
-        return device
-
-    def write(self, device: Device, path: str) -> None:
-        """Give a file a content that no other version has."""
-        self.clock.sleep(1)
-        text = f"{path} of {device}, night {self.night}, {self.clock.now_s:.0f} s\n"
-        device.write(path, text.encode(), self.clock.now_s)
-
     def open(self, device: Device) -> Backup:
         """Start the app on a device."""
         return Backup(
@@ -173,21 +122,8 @@ class Household:
             device.profile,
             vault=self.lock.vault,
             storage_options={"device": device.name},
-            **offered(Backup, device_name=device.name),
+            device_name=device.name,
         )
-
-    def attempt(self, action: Callable[[Device], None], device: Device) -> None:
-        """Do something that may fail."""
-        try:
-            with patch.object(self.drive, "nightly", new=False):
-                action(device)
-        except Killed:
-            self.drive.raise_mistake()
-            self.say(f"{device}: killed")
-        except (BackupError, VaultError) as error:
-            self.say(f"{device}: {type(error).__name__}: {error}")
-        finally:
-            self.drive.undisturbed(device.name)
 
     # ------------------------------------------------------------ the key
 
@@ -208,10 +144,10 @@ class Household:
                 [device.folder / name for name in device.sources],
                 device.key,
                 workers=WORKERS,
-                **offered(backup.new_key, leaked=leaked),
+                leaked=leaked,
             )
         self._expect(device, readable)
-        self.commands.add("new-key --leaked" if leaked else "new-key")
+        self.commands["new-key --leaked" if leaked else "new-key"] += 1
         self._copy_storage()  # nobody could open an older copy with the new key
 
     # ------------------------------------------------------------ the nightly backup
@@ -276,20 +212,16 @@ class Household:
                 named,
                 skip_unreadable=skip,
                 workers=WORKERS,
-                **offered(
-                    backup.create,
-                    keep_days=device.keep_days,
-                    drop=[device.folder / name for name in device.dropped],
-                ),
+                keep_days=device.keep_days,
+                drop=[device.folder / name for name in device.dropped],
             )
         self.hints.update(dict.fromkeys(device.readable().values(), made.backup_id))
-        name = getattr(made, "device", device.name)
-        if device.series[-1:] != [name]:
-            self.say(f"{device}: its backups are named {name}")
-            device.series.append(name)
+        if device.series[-1:] != [made.device]:
+            self.say(f"{device}: its backups are named {made.device}")
+            device.series.append(made.device)
             device.in_series = set()
         device.in_series.update(device.readable().values())
-        told = any(notice.code == "key-replaced" for notice in getattr(made, "notices", ()))
+        told = any(notice.code == "key-replaced" for notice in made.notices)
         if told and self.night % NOTICE_NIGHTS == 0:
             self.say(f"{device}: gets the new key")
             self.attempt(self.turn_on, device)
@@ -327,8 +259,8 @@ class Household:
 
         def run(new: Device) -> None:
             with self.open(new) as backup:
-                device = offered(backup.restore, device=[old.name, *old.series][-1])
-                backup.restore(new.folder, only=only, workers=WORKERS, **device)
+                name = [old.name, *old.series][-1]
+                backup.restore(new.folder, only=only, device=name, workers=WORKERS)
             new.look()
 
         self._until_done(run, new)
@@ -347,14 +279,12 @@ class Household:
     # ------------------------------------------------------------ removals
 
     def forget(self, other: Device, device: Device) -> None:
-        """Remove the backups of another device, if this version of the client can."""
+        """Remove the backups of another device."""
+        self.say(f"{device}: forgets {other}")
+        self.expected.forget(other.name)
         with self.open(device) as backup:
-            call = getattr(backup, "forget", None)
-            if call is not None:
-                self.say(f"{device}: forgets {other}")
-                self.expected.forget(other.name)
-                call(other.name)
-                self.commands.add("forget")
+            backup.forget(other.name)
+        self.commands["forget"] += 1
 
     def disable(self, device: Device, *, delete_copies: bool) -> None:
         """Turn backups off on a device."""
@@ -363,4 +293,4 @@ class Household:
         device.is_off = True
         with self.open(device) as backup:
             backup.disable(delete_copies=delete_copies)
-        self.commands.add("disable --delete-copies" if delete_copies else "disable")
+        self.commands["disable --delete-copies" if delete_copies else "disable"] += 1

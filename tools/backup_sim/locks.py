@@ -6,8 +6,12 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
+from msgspec import structs
+
 from quorumvault import AlreadyRegistered, NotRegistered, RecordStatus, Registered, Vault
-from quorumvault.backup import NoBackup, WrongKey
+from quorumvault._io.state_file import StateFile
+from quorumvault.backup import AlreadyEnabled, NoBackup, WrongKey
+from quorumvault_engines.api import Bytes32
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -74,11 +78,24 @@ class Paper:
     def recoveries(self) -> Iterator[Callable[[Backup], object]]:
         """All digits that were kept."""
         for digits in reversed(self.digits):
-            yield partial(_type_digits, digits)
+            yield partial(type_digits, digits)
 
 
-def _type_digits(digits: str, backup: Backup) -> None:
+def type_digits(digits: str, backup: Backup) -> None:
+    """Recover the key from its digits."""
     backup.recover_with_digits(digits)
+
+
+def type_password(backup: Backup) -> bool:
+    """Recover the key from the vault; True if the client asked to link it with the device's key."""
+    try:
+        backup.recover_with_password(PASSWORD)
+    except AlreadyEnabled as error:
+        if all(remedy.code != "link-keys" for remedy in error.remedies):
+            raise
+        backup.recover_with_password(PASSWORD, link_keys=True)
+        return True
+    return False
 
 
 class Password:
@@ -95,19 +112,21 @@ class Password:
     def turn_on(self, backup: Backup) -> str:
         """Recover the key; make the first one if the vault has none."""
         try:
-            backup.recover_with_password(PASSWORD)
+            type_password(backup)
         except NotRegistered:
             backup.enable_with_password(PASSWORD, check_strength=False)
         return ""
 
     def new_key(self, backup: Backup, paths: Sequence[Path], replaced: str, **options: Any) -> str:
         """Make a new key under the same password."""
-        backup.new_key(paths, password=PASSWORD, check_strength=False, **options)
+        backup.new_key(
+            paths, password=PASSWORD, no_other_storage=True, check_strength=False, **options
+        )
         return replaced
 
     def recoveries(self) -> Iterator[Callable[[Backup], object]]:
         """The password is the only way."""
-        yield lambda backup: backup.recover_with_password(PASSWORD)
+        yield type_password
 
 
 class AccountVault(Vault):
@@ -115,7 +134,7 @@ class AccountVault(Vault):
 
     def __init__(self, record: Password, state_file: Path) -> None:
         self._record = record
-        self._state_file = state_file.with_name("app-registration")
+        self._state = StateFile(state_file)
 
     def register(
         self,
@@ -131,7 +150,8 @@ class AccountVault(Vault):
         if if_absent and record.registration_id is not None:
             raise AlreadyRegistered(record.registration_id, if_absent=True)
         record.key, record.registration_id = backup_key or os.urandom(32), os.urandom(32)
-        self._state_file.write_bytes(record.registration_id)
+        registered = Bytes32(record.registration_id)
+        self._state.save(structs.replace(self._state.load(), registered=registered))
         return Registered(record.registration_id, record.key, confirmed=True, doubts=())
 
     def resume_registration(self) -> Registered | None:
@@ -153,7 +173,6 @@ class AccountVault(Vault):
         """What the vault has."""
         del timeout_s
         active = self._record.registration_id
-        own = self._state_file.read_bytes() if self._state_file.exists() else None
         return RecordStatus(
             state="none" if active is None else "active",
             registration_id=active,
@@ -162,7 +181,7 @@ class AccountVault(Vault):
             guesses_remaining=None if active is None else 10,
             limit=10,
             receipt=cast("Any", None),
-            mine=active is not None and own == active,
+            mine=active is not None and self._state.load().registered == active,
         )
 
     def delete(self, *, only: bytes | None = None) -> None:

@@ -5,12 +5,19 @@ from __future__ import annotations
 import tempfile
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from tools.backup_sim.check import check
 from tools.backup_sim.events import KEEP_DAYS, Draws, play_day
-from tools.backup_sim.household import Household, LostError
+from tools.backup_sim.home import LostError
+from tools.backup_sim.household import Household
 from tools.backup_sim.repeatable import repeatable
+from tools.backup_sim.storages import household as storages
+from tools.backup_sim.storages.check import check as check_storages
+from tools.backup_sim.storages.events import play_night, set_up
+
+if TYPE_CHECKING:
+    from collections import Counter
 
 DEVICES: Final = {
     "phone": ("messages", "photos"),
@@ -30,12 +37,14 @@ class Plan:
         seed: draws everything.
         nights: how many.
         without: nights whose mishap is left out.
+        several_storages: the kind of household.
 
     """
 
     seed: int
     nights: int
     without: frozenset[int] = frozenset()
+    several_storages: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +57,7 @@ class Result:
         log: the events.
         backups_removed: backups of earlier nights that a nightly backup removed.
         chunks_removed: the same of chunks.
-        commands: those of the owner that were completed.
+        commands: how often each command of the owner was completed.
 
     """
 
@@ -57,35 +66,45 @@ class Result:
     log: tuple[str, ...]
     backups_removed: int
     chunks_removed: int
-    commands: frozenset[str]
+    commands: Counter[str]
 
 
 def play(plan: Plan) -> Result:
-    """Play the nights, then a quiet one; check every file on the way and at the end."""
+    """Play the nights, and check the backups on the way and at the end."""
     lost = ""
     with tempfile.TemporaryDirectory(prefix="backup-sim-", dir=_folder_in_memory()) as root:
-        home = Household(Path(root), plan.seed, plan.without)
+        kind = storages.Household if plan.several_storages else Household
+        home = kind(Path(root), plan.seed, plan.without)
         with home.clock.virtual(), repeatable(plan.seed):
             try:
-                _set_up(home)
-                while home.night < plan.nights:
-                    until = min(plan.nights, home.night + CHECK_NIGHTS)
-                    while home.night < until:
-                        home.next_night(play_day)
-                    check(home)
-                home.quiet_night()
-                check(home)
+                if isinstance(home, Household):
+                    _with_one_storage(home, plan.nights)
+                else:
+                    _with_several_storages(home, plan.nights)
             except LostError as error:
                 lost = f"night {home.night}: {error}"
     drive = home.drive
     return Result(
-        plan,
-        lost,
-        tuple(home.log),
-        drive.backups_removed,
-        drive.chunks_removed,
-        frozenset(home.commands),
+        plan, lost, tuple(home.log), drive.backups_removed, drive.chunks_removed, home.commands
     )
+
+
+def _with_one_storage(home: Household, nights: int) -> None:
+    _set_up(home)
+    while home.night < nights:
+        home.next_night(play_day)
+        if home.night % CHECK_NIGHTS == 0 or home.night == nights:
+            check(home)
+    home.quiet_night()
+    check(home)
+
+
+def _with_several_storages(home: storages.Household, nights: int) -> None:
+    set_up(home)
+    while home.night < nights:
+        play_night(home)
+        if home.night % CHECK_NIGHTS == 0 or home.night == nights:
+            check_storages(home)
 
 
 def _set_up(home: Household) -> None:

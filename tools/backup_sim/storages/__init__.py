@@ -1,0 +1,1 @@
+"""Households with several storages, which one record in the vault serves."""
