@@ -73,15 +73,28 @@ def unconfirmed(before: Mapping[str, Naming], tenants: Iterable[Tenant]) -> dict
     known = {name for each in before.values() for name in (each.name, each.abandon_name)}
     kept = {name for each in after.values() for name in (each.name, each.abandon_name)}
     left = (old.name for iss, old in before.items() if iss in found or iss not in after)
-    if lost := next((_toml(name) for name in left if name not in kept), None):
+    if lost := list(dict.fromkeys(_toml(name) for name in left if name not in kept)):
         found |= {
-            iss: f"the tenant {lost} is gone and the issuer {_toml(iss)} is new, which would hide "
-            f"that tenant's accounts: if only its iss has changed, add name = {lost} to the new "
-            f"[[tenants]] table; for another tenant, add abandon_name = {lost}"
+            iss: _about_new_issuer(_toml(iss), lost)
             for iss, new in after.items()
             if iss not in before and new.name not in known
         }
     return found
+
+
+def _about_new_issuer(iss: str, lost: Sequence[str]) -> str:
+    """Among several names, none is suggested: the wrong one would give strangers the accounts."""
+    if len(lost) > 1:
+        return (
+            f"the tenants {' and '.join(lost)} are gone and the issuer {iss} is new, which would "
+            "hide their accounts: if only a tenant's iss has changed, set name in its new "
+            "[[tenants]] table to that tenant's former name; remove the others in a separate change"
+        )
+    return (
+        f"the tenant {lost[0]} is gone and the issuer {iss} is new, which would hide that tenant's "
+        f"accounts: if only its iss has changed, add name = {lost[0]} to the new [[tenants]] "
+        f"table; for another tenant, add abandon_name = {lost[0]}"
+    )
 
 
 def _toml(value: str | tuple[str, ...]) -> str:

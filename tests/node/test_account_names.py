@@ -113,6 +113,14 @@ def test_a_vanished_issuer_gets_no_keys_and_its_successor_no_subscription(start,
     assert refused.config.subscriptions == ()
 
 
+def test_no_name_is_suggested_if_several_tenants_vanish(start):
+    """With another tenant's name, the new issuer would get the accounts of strangers."""
+    start(APP, 'iss = "shop"')
+    refusal = start('iss = "new-shop"', 'iss = "new-app"').refusal
+    assert 'the tenants "app" and "shop" are gone' in refusal
+    assert 'add name = "' not in refusal
+
+
 def test_tenants_are_exchanged_in_two_steps_or_on_a_new_node(start, tmp_path):
     probe, web = 'iss = "probe"', 'iss = "web"'
     assert not any(start(*each).refusal for each in ([APP, probe], [probe], [probe, web]))
