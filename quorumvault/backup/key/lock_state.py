@@ -40,7 +40,7 @@ WARNINGS: Final[dict[LockCode, str]] = {
     "gone": (
         "The vault no longer has the key of this backup: if you lose this device, no password opens"
         " the backup. Change the password on this device, which locks the key again. If another"
-        " device has switched to the 64 digits, switch on this one too instead."
+        " device has switched to the 64 digits, you can switch this one to them instead."
     ),
     "exhausted": (
         "All guesses at the password are used, and the vault destroys the key: if you lose this"

@@ -35,6 +35,11 @@ OTHER_KEY: Final = (
 KEEP_APART: Final = (
     "recover with another profile, or disable backups here first if you don't need those backups"
 )
+EARLIER_KEY: Final = Message(
+    "the vault has an earlier key than this device, so no password opens the newer backups. To"
+    " store this device's key there, ",
+    Remedy("replace-vault-key", "change the password and confirm the replacement"),
+)
 
 
 def with_password(parts: Parts, password: str | bytes, secret: bytes, *, link_keys: bool) -> None:
@@ -111,10 +116,14 @@ def _adopt(
     keys, storage = Keys.of(key), parts.storage.open()
     same = profile.key_id == keys.key_id.hex()
     moved = replaced_keys.read_moved(storage, keys)
+    former = next((each for each in parts.history.former(profile) if each.keys == keys), None)
+    both_have_password = profile.mode == mode == "password"
+    if former and both_have_password:
+        raise (KeyReplaced if former.leaked else AlreadyEnabled)(EARLIER_KEY)
     if (
-        (moved is not None and moved.leaked)
+        (moved and moved.leaked)
+        or (former and former.leaked)
         or (same and profile.moved == "leaked")
-        or any(each.leaked and each.keys == keys for each in parts.history.former(profile))
     ):
         raise KeyReplaced(
             "this key has leaked, and a new one has replaced it: use the new password or digits"
@@ -123,10 +132,7 @@ def _adopt(
     is_linking = not continues and _has_needed_key(parts, profile, keys)
     if is_linking:
         # A key that was itself replaced must not come to open its successor.
-        is_outdated = moved is not None or any(
-            each.keys == keys for each in parts.history.former(profile)
-        )
-        if is_outdated or (profile.mode, mode) != ("password", "password"):
+        if moved is not None or not both_have_password:
             raise AlreadyEnabled(f"{OTHER_KEY}: {KEEP_APART}")
         _link(parts, profile, keys, is_agreed=link_keys)
         continues = True

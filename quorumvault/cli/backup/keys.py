@@ -254,7 +254,8 @@ def _explain_new_key(session: Session, *, leaked: bool) -> None:
     say("Once the new backup is complete and verified, all these are erased:", style="yellow")
     for each in session.backup.devices():
         say(f"  {device_text(each)}")
-    say("First restore what only they have. Other devices stop until they have the new key.")
+    say("First restore what only they have. Other devices here stop until they have the new key.")
+    say("In other disks and storages, the new key opens none of the older backups.")
 
 
 def _keep_old_digits(session: Session, file: Path | None) -> str | None:

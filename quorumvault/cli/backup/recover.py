@@ -219,8 +219,8 @@ def _recover_with_password(
         try:
             session.backup.recover_with_password(password, link_keys=link_keys)
         except AlreadyEnabled as error:
-            _confirm_link(error)
-            link_keys = shown = True  # a typed password is good for one login, so ask again
+            _confirm_link(error, is_typed=password_file is None)
+            link_keys = shown = True
         except (WrongPassword, Exhausted) as wrong:
             has_guesses = isinstance(wrong, WrongPassword) and wrong.remaining > 0
             if password_file is not None or not (has_guesses or wrong.earlier_guess):
@@ -233,7 +233,7 @@ def _recover_with_password(
             return
 
 
-def _confirm_link(error: AlreadyEnabled) -> None:
+def _confirm_link(error: AlreadyEnabled, *, is_typed: bool) -> None:
     """End the command, unless linking the keys is the remedy and the user agrees to it."""
     if LINK_KEYS not in error.remedies or not can_ask():
         raise error
@@ -242,6 +242,8 @@ def _confirm_link(error: AlreadyEnabled) -> None:
     say("this device takes the new one, and whoever has that can open these backups too.")
     if not confirm("Link the two keys?"):
         raise Failure("nothing was changed", Exit.CANCELLED)
+    if is_typed:  # a typed password is good for one login
+        say("Type the password once more.")
 
 
 def _guesses(session: Session) -> int | None:

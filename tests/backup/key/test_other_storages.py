@@ -7,7 +7,14 @@ import copy
 
 import pytest
 
-from quorumvault.backup import AlreadyEnabled, AsyncBackup, KeyUnknown, MistypedDigits, WrongKey
+from quorumvault.backup import (
+    AlreadyEnabled,
+    AsyncBackup,
+    KeyReplaced,
+    KeyUnknown,
+    MistypedDigits,
+    WrongKey,
+)
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser, FlowVault, whole
 from tests.support.sdk.client import Client, Killed
 
@@ -146,14 +153,22 @@ def test_a_key_that_is_known_to_have_leaked_gets_no_stored_link(user):
     assert opens_disk(user)
 
 
-def test_an_earlier_key_from_a_restored_vault_never_opens_its_successor(user):
+@pytest.mark.parametrize("leaked", [False, True])
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_an_earlier_key_in_the_vault_is_not_linked_but_replaced(user, is_restored, leaked):
     earlier = copy.deepcopy(user.vault.record)
-    replace_key(user)
-    user.vault.restore(earlier)
+    replace_key(user, leaked=leaked, no_other_storage=True)
+    if is_restored:
+        user.vault.restore(earlier)
+    else:  # the desktop repairs a lost record, and knows nothing of the new key
+        Client(user.vault, None).delete()
+        at_disk(user).change_password(PASSWORD)
     new = user.key()
-    with pytest.raises(AlreadyEnabled) as refused:
+    with pytest.raises(KeyReplaced if leaked else AlreadyEnabled) as refused:
         user.phone().recover_with_password(PASSWORD, link_keys=True)
-    assert (refused.value.remedies, user.key()) == ((), new)
+    assert [each.code for each in refused.value.remedies] == ["replace-vault-key"]
+    user.phone().change_password(OTHER_PASSWORD, replace=True)
+    assert Client(user.vault, None).recover(OTHER_PASSWORD) == new
 
 
 def test_the_asynchronous_calls_take_the_answers(user):

@@ -113,7 +113,7 @@ def test_the_record_stays_if_the_storage_cannot_be_asked(user, phone, how, caplo
     with pytest.raises(errors.StorageUnreachable):
         phone.disable(delete_copies=True)
     assert codes(phone.disable(delete_copies=False)) == ["record-kept"]
-    assert "The key is still in the vault" in caplog.text
+    assert "The vault's key was not deleted" in caplog.text
     assert (user.key(), user.vault.record.active is None) == (None, False)
 
 
