@@ -136,7 +136,7 @@ def confirm_guess(remaining: int, *, yes: bool, shown: bool = False) -> None:
     if not remaining:
         warning = (
             "no guess remains, but the last one of this device got no answer: the same password"
-            " repeats it, until the vault's grace period ends"
+            " repeats it, until the vault's grace period ends, which is a day by default"
         )
     if not can_ask():
         raise Refused(
