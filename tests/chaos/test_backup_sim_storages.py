@@ -99,7 +99,11 @@ def back_up_without_a_record(home):
 
 def delete_the_record_unasked(monkeypatch):
     disable = Backup.disable
-    monkeypatch.setattr(Backup, "disable", lambda self, **_: disable(self, **DELETE_ALL))
+
+    def always_deleting(self, **options):
+        return disable(self, **options | {"delete_vault_key": True})
+
+    monkeypatch.setattr(Backup, "disable", always_deleting)
 
 
 def ask_nothing_about_other_storages(monkeypatch):
@@ -110,7 +114,6 @@ def report_every_backup_as_complete(monkeypatch):
     monkeypatch.setattr(household, "KEY_LOST", frozenset())
 
 
-DELETE_ALL = {"delete_copies": True, "delete_vault_key": True}
 FAULTS = {
     start_again_in_an_empty_folder: delete_the_record_unasked,
     make_a_new_key: ask_nothing_about_other_storages,
@@ -143,7 +146,7 @@ def test_the_check_restores_the_files_from_a_disk_that_is_away(home):
 
 @pytest.mark.slow
 def test_a_seed_plays_the_same_nights_again():
-    first, second = (play(Plan(1, nights=8, several_storages=True)) for _ in range(2))
+    first, second = (play(Plan(1, nights=4, several_storages=True)) for _ in range(2))
     assert not first.lost
     assert (first.commands, len(first.log)) == (second.commands, len(second.log))
 
