@@ -41,7 +41,7 @@ LOOK_AGAIN_S: Final = 60.0
 first listing may have been outdated, and missed another device's first backup."""
 
 WHY_KEPT: Final[dict[RecordOutcome, str]] = {
-    "kept": "The vault's key was not deleted, so its password still works.",
+    "kept": "The vault's key was not deleted.",
     "others": "The vault's key was not deleted, because another device has changed it or its"
     " password.",
 }

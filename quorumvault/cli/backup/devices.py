@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from quorumvault.backup.errors import NotEnabled
+from quorumvault.backup.key.lock_state import KEY_LOST
 from quorumvault.cli.backup import last_run, prompts
 from quorumvault.cli.backup.errors import Refused
 from quorumvault.cli.backup.options import refuse_unused
@@ -26,6 +27,10 @@ if TYPE_CHECKING:
 CONSEQUENCE: Final = (
     "Without the key in the vault, no password will open any backup of this account, in any"
     " storage."
+)
+LAST_COPY: Final = (
+    "This device may have the last copy of its key. If you go on, the backups that stay may open"
+    " only with its 64 digits, which `quorumvault backup show-digits` shows."
 )
 
 
@@ -61,8 +66,10 @@ def disable(
         if delete_vault_key:
             say(CONSEQUENCE, style="yellow")
         elif before.mode == "password":
-            # If the vault has lost the key, this device may have the last copy.
-            session.report_lock(session.backup.status(ask_vault=True).lock)
+            lock = session.backup.status(ask_vault=True).lock
+            session.report_lock(lock)
+            if lock is not None and lock.code in {*KEY_LOST, "replaced"}:
+                say(LAST_COPY, style="yellow")
             if can_ask() and not yes:
                 say(CONSEQUENCE, style="yellow")
                 delete_vault_key = confirm("Delete the key in the vault too?")

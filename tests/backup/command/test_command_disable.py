@@ -30,7 +30,7 @@ def said(phone, *arguments):
 def test_yes_leaves_the_key_in_the_vault_and_says_how_to_delete_it(phone):
     told = said(phone, "disable", "--delete-copies", "--yes")
     assert "Deleted: the key on this device, 4 objects in the storage" in told
-    assert "The vault's key was not deleted, so its password still works" in told
+    assert "The vault's key was not deleted." in told
     assert "`quorumvault record delete` with the vault's options" in told
     assert phone.served.vault.active is not None
 

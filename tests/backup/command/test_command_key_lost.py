@@ -163,3 +163,12 @@ def test_a_partial_backup_does_not_hide_a_lost_key(phone):
     exit_code, made = phone.fails("create")
     assert (exit_code, made["code"], made["partial"]) == (Exit.PARTIAL, "key-not-in-vault", True)
     assert "partial: not everything could be read" in said(phone.run("status", text=True))
+
+
+@pytest.mark.parametrize("code", get_args(lock_state.Answer))
+def test_disable_says_when_it_may_delete_the_last_copy_and_promises_no_password(phone, code):
+    phone.monkeypatch.setattr(lock_state, "judge", lambda *_: code)
+    text = said(phone.run("disable", "--keep-copies", "--yes", text=True))
+    warnings, _, result = text.partition("Backups are off.")
+    assert ("may have the last copy of its key" in warnings) == (code in {*LOSSES, "replaced"})
+    assert "The vault's key was not deleted. If no password" in result
