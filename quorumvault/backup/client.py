@@ -372,7 +372,8 @@ class Backup:
             password: as the user typed it.
             link_keys: take the vault's key even if this storage does not show that it has replaced
                 this device's key. The vault's key then opens this device's backups here too. Set it
-                only if the user agrees, after an error with the remedy `link-keys`.
+                only if the user confirms that the vault's key is the newer one, after an error with
+                the remedy `link-keys`.
 
         Raises:
             WrongKey: the password is right, but the storage holds only backups of other keys.

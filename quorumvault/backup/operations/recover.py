@@ -6,6 +6,7 @@ The caller holds the lock of the profile.
 from __future__ import annotations
 
 import contextlib
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup import catalog
@@ -23,6 +24,8 @@ from quorumvault.errors import VaultError
 from quorumvault.storage.messages import Message, Remedy
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from quorumvault.backup.key.changes import Mode
     from quorumvault.backup.key.device_profile import Profile
     from quorumvault.backup.operations.parts import Parts
@@ -35,10 +38,17 @@ OTHER_KEY: Final = (
 KEEP_APART: Final = (
     "recover with another profile, or disable backups here first if you don't need those backups"
 )
+REPLACE_KEY: Final = Remedy("replace-vault-key", "change the password and confirm the replacement")
 EARLIER_KEY: Final = Message(
     "the vault has an earlier key than this device, so no password opens the newer backups. To"
     " store this device's key there, ",
-    Remedy("replace-vault-key", "change the password and confirm the replacement"),
+    REPLACE_KEY,
+)
+RESTORED_KEY: Final = Message(
+    "the vault was restored, so its key may be older than this device's, and may have leaked. If"
+    " another device has the newest key, change the password there, and then recover here again."
+    " If this device has it, ",
+    REPLACE_KEY,
 )
 
 
@@ -59,7 +69,8 @@ def with_password(parts: Parts, password: str | bytes, secret: bytes, *, link_ke
     if len(key) != KEY_BYTES:
         raise WrongKey("what the vault holds for this account is not a backup key")
     registration = source.hex() if source else None
-    _adopt(parts, profile, key, "password", registration, link_keys=link_keys)
+    link = partial(_link, parts, profile, is_agreed=link_keys, is_restored=record.restored)
+    _adopt(parts, profile, key, "password", registration, link)
     parts.manager.update(verifier=make_verifier(key, secret, registration))
 
 
@@ -109,8 +120,7 @@ def _adopt(
     key: bytes,
     mode: Mode,
     registration: str | None,
-    *,
-    link_keys: bool = False,
+    link: Callable[[Keys], None] | None = None,
 ) -> None:
     """Find the backups of a recovered key, and make it the key of this device."""
     keys, storage = Keys.of(key), parts.storage.open()
@@ -132,9 +142,9 @@ def _adopt(
     is_linking = not continues and _has_needed_key(parts, profile, keys)
     if is_linking:
         # A key that was itself replaced must not come to open its successor.
-        if moved is not None or not both_have_password:
+        if moved is not None or link is None or not both_have_password:
             raise AlreadyEnabled(f"{OTHER_KEY}: {KEEP_APART}")
-        _link(parts, profile, keys, is_agreed=link_keys)
+        link(keys)
         continues = True
     found = parts.copies.catalog(keys, skip_refused=True)
     if not is_linking:
@@ -196,11 +206,15 @@ def _has_needed_key(parts: Parts, profile: Profile, keys: Keys) -> bool:
     return bool(found.backups or found.unreadable)
 
 
-def _link(parts: Parts, profile: Profile, keys: Keys, *, is_agreed: bool) -> None:
+def _link(
+    parts: Parts, profile: Profile, keys: Keys, *, is_agreed: bool, is_restored: bool
+) -> None:
     """Make `keys` the successor of this device's key. Only the user knows whether it is."""
+    if is_restored:
+        raise AlreadyEnabled(RESTORED_KEY)
     if not is_agreed:
         message = Message(
-            f"{OTHER_KEY}. If you have made a new key on another device, ",
+            f"{OTHER_KEY}. If the vault's key is a newer one from another device, ",
             LINK_KEYS,
             f", so that the new one opens these backups too. Otherwise {KEEP_APART}",
         )

@@ -240,6 +240,7 @@ def _confirm_link(error: AlreadyEnabled, *, is_typed: bool) -> None:
     say("The password is right, but its key is not the one that this device's backups have.")
     say("That happens after `new-key` on a device with another storage. If you link the two keys,")
     say("this device takes the new one, and whoever has that can open these backups too.")
+    say("Link them only if the vault's key is the newer one: an older key may have leaked.")
     if not confirm("Link the two keys?"):
         raise Failure("nothing was changed", Exit.CANCELLED)
     if is_typed:  # a typed password is good for one login

@@ -97,6 +97,7 @@ def test_a_terminal_asks_before_it_links_the_keys(shell, served, answer, code):
     phone = with_two_storages(shell)
     phone.ok(*NEW_KEY, "--no-other-storage")
     with Terminal("backup", "recover", SECRET, "--profile=desktop") as screen:
+        screen.expect("only if the vault's key is the newer one")
         screen.expect("Link the two keys? [y/N]")
         screen.type(answer)
         assert screen.end() == code

@@ -171,6 +171,33 @@ def test_an_earlier_key_in_the_vault_is_not_linked_but_replaced(user, is_restore
     assert Client(user.vault, None).recover(OTHER_PASSWORD) == new
 
 
+@pytest.mark.parametrize("link_keys", [False, True])
+def test_a_device_that_never_had_the_earlier_key_of_a_restored_vault_refuses_it(user, link_keys):
+    earlier = copy.deepcopy(user.vault.record)
+    replace_key(user, leaked=True)
+    tablet = user.phone("tablet", storage=str(user.root / "stick"))
+    tablet.recover_with_password(OTHER_PASSWORD)
+    tablet.create([user.data])
+    user.vault.restore(earlier)
+    for _ in range(2):  # the first login must not make the device forget the restore
+        with pytest.raises(AlreadyEnabled, match="restored") as refused:
+            tablet.recover_with_password(PASSWORD, link_keys=link_keys)
+        assert [each.code for each in refused.value.remedies] == ["replace-vault-key"]
+    assert (user.key("tablet"), [*user.root.glob("stick/*/former/*")]) == (user.key(), [])
+    tablet.change_password(OTHER_PASSWORD, replace=True)
+    assert Client(user.vault, None).recover(OTHER_PASSWORD) == user.key()
+
+
+def test_the_newer_key_of_a_restored_vault_is_linked_once_its_password_is_set_again(user):
+    replace_key(user)
+    user.vault.restore(copy.deepcopy(user.vault.record))
+    with pytest.raises(AlreadyEnabled, match="change the password there"):
+        at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+    user.phone().change_password(OTHER_PASSWORD)
+    at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+    assert opens_disk(user)
+
+
 def test_the_asynchronous_calls_take_the_answers(user):
     def device(name):
         return AsyncBackup(
