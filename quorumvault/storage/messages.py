@@ -61,6 +61,8 @@ class Remedy:
         replace-vault-key: Call `change_password(replace=True)`.
         show-digits: Call `show_digits`.
         keep-copies: Call `disable(delete_copies=False)`.
+        lock-key-again: Call `change_password`, or `switch_to_digits` and `confirm_digits`.
+        give-up-key: Ask the user, then call `disable(delete_vault_key=True)`.
         delete-record: Call `Vault.delete`.
         give-credentials: Set the storage option `credentials`.
         allow-plain-http: Set the storage option `plain_http`.

@@ -7,6 +7,9 @@ A call can be interrupted anywhere and repeated, because it keeps this order:
 3. Delete the manifests, and then the folders of the keys.
 4. Delete the vault's record if the user has asked for that, and last the device's key, which the
    earlier steps need.
+
+If the vault has lost the key, deleting the device's copy has the same effect as deleting the
+record. So it needs the same request.
 """
 
 from __future__ import annotations
@@ -17,9 +20,15 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.catalog import list_folders
-from quorumvault.backup.errors import FutureVersion, StorageError, StorageUnreachable
+from quorumvault.backup.errors import (
+    AlreadyEnabled,
+    FutureVersion,
+    StorageError,
+    StorageUnreachable,
+)
 from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import Disable, folders_of
+from quorumvault.backup.key.lock_state import KEY_LOST
 from quorumvault.backup.missing import note_forgotten
 from quorumvault.backup.operations.disable_plan import DisableFacts, plan_deletion
 from quorumvault.backup.removal import delete_key_folder
@@ -45,6 +54,13 @@ WHY_KEPT: Final[dict[RecordOutcome, str]] = {
     "others": "The vault's key was not deleted, because another device has changed it or its"
     " password.",
 }
+LAST_COPY: Final = Message(
+    "the vault no longer has this device's key, so this may be its last copy; nothing was changed."
+    " To keep the backups in any storage open, first ",
+    Remedy("lock-key-again", "change the password, or switch to the 64 digits"),
+    ". If no password is to open any backup of this account, ",
+    Remedy("give-up-key", "ask to delete the vault's key too"),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +93,10 @@ def disable(
     change = manager.plan_disable(
         profile, delete_copies=delete_copies, keeps_record=not delete_vault_key
     )
+    if not delete_vault_key and manager.stored_keys() is not None:
+        lock = manager.lock_state(profile, ask=True)
+        if lock is not None and lock.code in KEY_LOST:
+            raise AlreadyEnabled(LAST_COPY)
     if change.cleared and manager.stored_keys() is None:  # only the last step was interrupted
         return _end(parts, change, kept=())
     try:

@@ -454,6 +454,7 @@ def disable(
     """Turn backups off, and delete the key from this device.
 
     The vault keeps the key, unless you give --delete-vault-key or answer the question about it.
+    If the vault has lost the key, the command needs that same request to delete the last copy.
     """
     _at_most_one(options, delete_copies=delete_copies, keep_copies=keep_copies, cancel=cancel)
     _at_most_one(options, delete_vault_key=delete_vault_key, cancel=cancel)

@@ -86,6 +86,10 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
     "replace-vault-key": lambda: "run `quorumvault backup change-password --replace`",
     "show-digits": lambda: "`quorumvault backup show-digits` shows the new ones.",
     "keep-copies": lambda: ": `quorumvault backup disable --keep-copies`",
+    "lock-key-again": lambda: (
+        "run `quorumvault backup change-password`, or `quorumvault backup switch --key`"
+    ),
+    "give-up-key": lambda: "add --delete-vault-key",
     "delete-record": lambda: ": `quorumvault record delete` with the vault's options.",
     # Options of a storage
     "give-credentials": lambda: "credentials=@FILE",

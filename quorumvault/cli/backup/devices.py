@@ -18,11 +18,12 @@ from quorumvault.cli.backup.session import (
     open_session,
     storage_folder,
 )
-from quorumvault.cli.exits import Exit
+from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.terminal import can_ask, choose, confirm, say
 
 if TYPE_CHECKING:
     from quorumvault.cli.backup.options import BackupVaultOptions
+    from quorumvault.cli.backup.session import Session
 
 CONSEQUENCE: Final = (
     "Without the key in the vault, no password will open any backup of this account, in any"
@@ -66,13 +67,7 @@ def disable(
         if delete_vault_key:
             say(CONSEQUENCE, style="yellow")
         elif before.mode == "password":
-            lock = session.backup.status(ask_vault=True).lock
-            session.report_lock(lock)
-            if lock is not None and lock.code in {*KEY_LOST, "replaced"}:
-                say(LAST_COPY, style="yellow")
-            if can_ask() and not yes:
-                say(CONSEQUENCE, style="yellow")
-                delete_vault_key = confirm("Delete the key in the vault too?")
+            delete_vault_key = _ask_about_key(session, yes=yes)
         prompts.require_yes("Disable backups, and delete the key from this device?", yes=yes)
         if before.mode == "password" and delete_vault_key:
             check_vault_options(session)
@@ -86,6 +81,23 @@ def disable(
         text = f"Backups are off. Deleted: the key on this device{vault}{copies}."
         session.report(as_dict(ended), text)
         say_some(ended.notices)
+
+
+def _ask_about_key(session: Session, *, yes: bool) -> bool:
+    """Whether the user gives up the password's key, in the vault or as this device's last copy."""
+    status = session.backup.status(ask_vault=True)
+    session.report_lock(status.lock)
+    code = status.lock.code if status.lock and status.key_present else None
+    if code in {*KEY_LOST, "replaced"}:
+        say(LAST_COPY, style="yellow")
+    if yes or not can_ask():
+        return False
+    say(CONSEQUENCE, style="yellow")
+    if code not in KEY_LOST:
+        return confirm("Delete the key in the vault too?")
+    if not confirm("Give up the key all the same?"):
+        raise Failure("nothing was changed", Exit.CANCELLED)
+    return True
 
 
 def _ask_about_copies() -> bool:

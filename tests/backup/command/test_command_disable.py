@@ -54,11 +54,19 @@ def test_a_terminal_has_a_question_of_its_own(phone, answer):
     assert (phone.served.vault.active is None) is (answer == "y")
 
 
-def test_the_owner_is_warned_before_the_last_copy_of_the_key_is_deleted(phone):
+@pytest.mark.parametrize("answer", ["", "y"])
+def test_a_terminal_asks_before_the_last_copy_of_the_key_is_deleted(phone, answer):
     phone.served.vault.serve(1, "DELETE", f"/v1/record?era={phone.served.vault.era}", None)
     with Terminal("backup", "disable", "--keep-copies", columns=200) as screen:
         screen.expect("The vault no longer has the key")
-        screen.expect("[y/N]")
+        screen.expect(CONSEQUENCE)
+        screen.expect("Give up the key all the same? [y/N]")
+        screen.type(answer)
+        if answer:
+            screen.expect("delete the key from this device? [y/N]")
+            screen.type("y")
+        assert screen.end() == (0 if answer else Exit.CANCELLED)
+    assert phone.ok("status")["mode"] == ("off" if answer else "password")
 
 
 @pytest.mark.parametrize(("way_on", "backups"), [(("recover",), 2), (("enable", "--replace"), 1)])

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import json
 
 import pytest
 
-from quorumvault import Unavailable
+from quorumvault import Exhausted, Unavailable, WrongPassword
 from quorumvault.backup import AlreadyEnabled, AsyncBackup
 from quorumvault.conformance.vault import SEATS
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser, FlowVault, whole
@@ -119,11 +120,6 @@ def test_the_owner_is_told_if_the_vault_has_the_key_of_another_device(user):
     assert Client(user.vault, None).recover(OTHER_PASSWORD) == user.key("other")
 
 
-def test_a_key_that_the_vault_no_longer_has_is_not_reported_as_kept(user):
-    Client(user.vault, None).delete()
-    assert codes(user.phone().disable(delete_copies=True)) == []
-
-
 def test_backups_are_turned_off_without_the_vault(user):
     user.vault.down = set(SEATS)
     assert codes(user.phone().disable(delete_copies=True)) == ["record-kept"]
@@ -157,3 +153,120 @@ def test_the_asynchronous_call_takes_the_request(user):
         None, user.root / "phone", vault=lambda path: FlowVault(user.vault, path, user.kill_switch)
     )
     assert asyncio.run(phone.disable(delete_copies=True, delete_vault_key=True)).record_deleted
+
+
+# ---------------------------------------------------------------- the last copy of the key
+
+
+def gone(user):
+    Client(user.vault, None).delete()
+
+
+def exhausted(user):
+    for number in range(Client(user.vault, None).status().limit):
+        with pytest.raises((WrongPassword, Exhausted)):
+            Client(user.vault, None).recover(f"wrong {number}")
+
+
+def reverted(user):
+    earlier = copy.deepcopy(user.vault.record)
+    user.phone().new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
+    user.vault.restore(earlier)
+
+
+def gone_and_then_down(user):
+    gone(user)
+    user.phone().create([user.data])
+    user.vault.down = set(SEATS)
+
+
+def gone_after_digits_were_shown(user):
+    """Nothing says that the owner has kept them."""
+    user.phone().show_digits()
+    gone(user)
+
+
+def deleted_by_an_interrupted_call(user):
+    """Earlier releases left the same profile without any request."""
+    user.vault.down = set(SEATS)
+    with pytest.raises(Unavailable):
+        user.phone().disable(delete_copies=False, delete_vault_key=True)
+    user.vault.down = set()
+    gone(user)
+
+
+LOSSES = [
+    gone,
+    exhausted,
+    reverted,
+    gone_and_then_down,
+    gone_after_digits_were_shown,
+    deleted_by_an_interrupted_call,
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("delete_copies", [False, True])
+@pytest.mark.parametrize("lose", LOSSES)
+def test_the_last_copy_of_the_key_stays_so_that_the_owner_can_repair_the_lock(
+    user, lose, delete_copies
+):
+    lose(user)
+    before = user.phone().status(), user.key(), sorted(user.storage.rglob("*"))
+    with pytest.raises(AlreadyEnabled, match="last copy") as refused:
+        user.phone().disable(delete_copies=delete_copies)
+    assert [each.code for each in refused.value.remedies] == ["lock-key-again", "give-up-key"]
+    assert (user.phone().status(), user.key(), sorted(user.storage.rglob("*"))) == before
+    user.vault.down = set()
+    if user.phone().status().disabling:
+        user.phone().abandon()
+    user.phone().change_password(PASSWORD)
+    user.phone().disable(delete_copies=False)
+    assert whole(joined(user, "new"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lose", [each for each in LOSSES if each is not gone_and_then_down])
+def test_the_last_copy_of_the_key_is_deleted_on_request(user, lose):
+    lose(user)
+    user.phone().disable(delete_copies=True, delete_vault_key=True)
+    assert (user.key(), user.key_folders()) == (None, [])
+
+
+def test_a_second_device_needs_the_request_after_the_first_has_erased_everything(user):
+    laptop = joined(user, "laptop")
+    user.phone().disable(delete_copies=True, delete_vault_key=True)
+    with pytest.raises(AlreadyEnabled):
+        laptop.disable(delete_copies=False)
+    assert not laptop.disable(delete_copies=False, delete_vault_key=True).record_deleted
+    assert user.key("laptop") is None
+
+
+def test_confirmed_digits_need_no_request(user):
+    laptop = joined(user, "laptop")
+    for device in (user.phone(), laptop):
+        device.confirm_digits(device.switch_to_digits())
+        device.disable(delete_copies=False)
+    assert (user.key(), user.key("laptop")) == (None, None)
+
+
+def test_digits_are_a_way_out_if_a_vault_that_lost_the_key_never_returns(user):
+    gone_and_then_down(user)
+    with pytest.raises(Unavailable):
+        user.phone().confirm_digits(user.phone().switch_to_digits())
+    user.phone().disable(delete_copies=False)
+    assert user.key() is None
+
+
+def test_a_device_that_has_lost_the_key_too_needs_no_request(user):
+    gone(user)
+    (user.root / "phone/key.current").unlink()
+    assert codes(user.phone().disable(delete_copies=False)) == []
+
+
+@pytest.mark.parametrize("is_away", [False, True])
+def test_a_password_that_another_device_has_changed_needs_no_request(user, is_away):
+    joined(user, "laptop").change_password(OTHER_PASSWORD)
+    if is_away:
+        user.storage.rename(user.root / "drawer")
+    assert codes(user.phone().disable(delete_copies=False)) == ["record-kept"]
