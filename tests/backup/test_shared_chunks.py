@@ -46,6 +46,23 @@ def test_a_device_may_be_offline_for_as_long_as_it_keeps_its_backups(home, delet
     keep_days = 6
     home.laptop.back_up("video", keep_days=keep_days)
     home.laptop.nights(deleted_days_ago, "letter", keep_days=keep_days)
+    work_apart(home, keep_days + 3, keep_days)
+    assert home.contents("phone") == ["video"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("nights", "is_kept"), [(3, True), (5, False)])
+def test_the_limit_is_three_days_for_data_that_no_backup_has(home, nights, is_kept):
+    """Such a chunk must be reused, because it looks like the upload of an interrupted backup."""
+    home.laptop.back_up("letter", **KEEP)
+    run = home.tablet.start("video").pause_before("put", "manifests")
+    run.kill()
+    work_apart(home, nights, **KEEP)
+    assert home.provider.has("video") is is_kept
+
+
+def work_apart(home: ThreeDevices, nights: int, keep_days: int) -> None:
+    """The phone backs up the video, which the laptop sees only after some nights of its own."""
     provider = home.provider
     before = set(provider.objects)
     home.phone.back_up("video")
@@ -53,7 +70,6 @@ def test_a_device_may_be_offline_for_as_long_as_it_keeps_its_backups(home, delet
     unsynchronised = {name: provider.objects[name] for name in provider.objects.keys() - before}
     for name in unsynchronised:
         provider.delete(name)
-    home.laptop.nights(keep_days + 3, "letter", keep_days=keep_days)
+    home.laptop.nights(nights, "letter", keep_days=keep_days)
     for name, data in unsynchronised.items():
         provider.put(name, data)
-    assert home.contents("phone") == ["video"]
