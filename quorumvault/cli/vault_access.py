@@ -80,7 +80,7 @@ def vault_access(options: VaultOptions, tokens: Callable[[], str] | None = None)
         tokens = CommandTokens(TokenCommand.here(options.token_command), options.timeout)
     source = tokens or options.token_file
     if options.connection_file is not None:
-        if options.account and tokens is None:
+        if options.account and tokens is None and not (options.endpoint and source):
             access = _by_connection(options, options.connection_file, options.account)
         elif source is not None:
             access = _by_tokens(options, options.connection_file, source)
@@ -151,7 +151,7 @@ def _by_connection(options: VaultOptions, path: Path, account: str) -> VaultAcce
 
 
 def _by_tokens(options: VaultOptions, path: Path, source: TokenSource) -> VaultAccess:
-    """By a connection file whose tenant key this user does not have."""
+    """By a connection file and a token that somebody else has signed."""
     from quorumvault import connection
     from quorumvault._protocol.account_name import has_name, name_in
 

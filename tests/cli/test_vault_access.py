@@ -145,6 +145,12 @@ def test_endpoints_change_only_the_addresses_of_the_current_vault(served, moved,
     assert old.endpoints == expected.endpoints if kind == "previous" else old == expected
 
 
+def test_a_tenants_key_does_not_displace_the_token_that_is_given_with_endpoints(served, moved):
+    edit(tenant=json.loads(served.connection_file().read_text())["tenant"])
+    code, said = run(f"record delete --yes {moved} --account somebody-else")
+    assert (code, "the token is not that of the account" in said) == (2, True)
+
+
 @pytest.mark.slow
 def test_the_files_pins_and_settings_hold_at_fewer_and_reordered_endpoints(served, moved):
     assert run(f"record register {moved} --password-file password")[0] == 0
