@@ -97,6 +97,15 @@ def back_up_without_a_record(home):
     home.back_up(home.devices[0])
 
 
+def turn_off_without_a_record(home):
+    home.lose_record()
+    home.disable(home.devices[0], delete_copies=False, delete_vault_key=False)
+
+
+def delete_the_last_copy_unasked(monkeypatch):
+    monkeypatch.setattr("quorumvault.backup.operations.disable.KEY_LOST", frozenset())
+
+
 def delete_the_record_unasked(monkeypatch):
     disable = Backup.disable
 
@@ -118,6 +127,7 @@ FAULTS = {
     start_again_in_an_empty_folder: delete_the_record_unasked,
     make_a_new_key: ask_nothing_about_other_storages,
     back_up_without_a_record: report_every_backup_as_complete,
+    turn_off_without_a_record: delete_the_last_copy_unasked,
 }
 """What the owner does, and the wrong rule that would then lose a backup."""
 
@@ -153,7 +163,7 @@ def test_a_seed_plays_the_same_nights_again():
 
 @pytest.mark.slow
 @pytest.mark.gate
-@pytest.mark.parametrize("seed", range(1, 9))
+@pytest.mark.parametrize("seed", range(1, 13))
 def test_no_backup_is_lost_during_thirty_nights(seed):
     result = play(Plan(seed, nights=30, several_storages=True))
     assert not result.lost, "\n".join((*result.log, result.lost))
@@ -165,4 +175,4 @@ def test_no_backup_is_lost_during_thirty_nights(seed):
 @pytest.mark.parametrize("fault", FAULTS.values())
 def test_the_random_events_find_each_wrong_rule(fault, monkeypatch):
     fault(monkeypatch)
-    assert any(play(Plan(seed, nights=30, several_storages=True)).lost for seed in range(1, 9))
+    assert any(play(Plan(seed, nights=30, several_storages=True)).lost for seed in range(1, 13))

@@ -91,9 +91,10 @@ def provider_away(home: Household, device: Device, draws: Draws) -> None:
 
 
 def record_lost(home: Household, device: Device, draws: Draws) -> None:
-    """Somebody uses all guesses, or the vault is restored without the key."""
-    del device, draws
+    """The vault loses the key. The owner may turn backups off before a backup has noticed it."""
     home.lose_record()
+    if draws.random() < 0.5:
+        disable(home, device, draws)
 
 
 def device_lost(home: Household, device: Device, draws: Draws) -> None:

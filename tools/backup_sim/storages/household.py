@@ -227,7 +227,15 @@ class Household(Home):
         if delete_vault_key:
             self.promises.give_up_password(STORAGES, self.keys)
         with self.open(device) as backup:
-            backup.disable(delete_copies=delete_copies, delete_vault_key=delete_vault_key)
+            before, key = backup.status(ask_vault=True), self._key_of(device)
+            try:
+                backup.disable(delete_copies=delete_copies, delete_vault_key=delete_vault_key)
+            except AlreadyEnabled:
+                self.say(f"{device}: is told that it has the last copy of its key")
+                self.change_password(device)
+                backup.disable(delete_copies=delete_copies, delete_vault_key=delete_vault_key)
+        if key and before.lock and before.lock.code in KEY_LOST and not delete_vault_key:
+            self.promises.renew_password(key)  # the owner did not give up this last copy
         self.promises.turn_off(device.name)
         device.is_off = True
         self.commands[command] += 1

@@ -104,6 +104,10 @@ class Promises:
         """No password needs to open the backups under these keys in these storages."""
         self._without_password.update((storage, key) for storage in storages for key in keys)
 
+    def renew_password(self, key: bytes) -> None:
+        """The password must open the backups under this key again, in every storage."""
+        self._without_password = {each for each in self._without_password if each[1] != key}
+
     def give_up_keys(self, keys: set[bytes]) -> None:
         """The owner has reported a leak, which erases the backups under these keys everywhere."""
         self._leaked |= keys
