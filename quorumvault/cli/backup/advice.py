@@ -69,6 +69,7 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
     "check-mount": lambda: " (`rclone mount` needs --vfs-cache-mode writes)",
     # The key
     "recover-new-key": lambda: "Run `quorumvault backup recover`",
+    "link-keys": lambda: "link the two keys with `quorumvault backup recover --link-keys`",
     "test-password": lambda: "`quorumvault backup recover`",
     "finish-or-recover": lambda: (
         "Finish it with `quorumvault backup new-key`, or run `quorumvault backup recover`"
@@ -85,6 +86,10 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
     "replace-vault-key": lambda: "run `quorumvault backup change-password --replace`",
     "show-digits": lambda: "`quorumvault backup show-digits` shows the new ones.",
     "keep-copies": lambda: ": `quorumvault backup disable --keep-copies`",
+    "lock-key-again": lambda: (
+        "run `quorumvault backup change-password`, or `quorumvault backup switch --key`"
+    ),
+    "give-up-key": lambda: "add --delete-vault-key",
     "delete-record": lambda: ": `quorumvault record delete` with the vault's options.",
     # Options of a storage
     "give-credentials": lambda: "credentials=@FILE",

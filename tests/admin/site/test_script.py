@@ -47,6 +47,7 @@ def run(*words, connection="", typed="", **docker):
         [*BASH, ROOT / "deploy/site/quorumvault", *words],
         env={
             "PATH": f"{Path.cwd()}:{os.defpath}",
+            "HOME": str(Path("home").absolute()),
             "QUORUMVAULT_CONNECTION": connection,
             "QUORUMVAULT_SITE": "machine",
         },
@@ -81,6 +82,18 @@ def test_an_absolute_path_comes_with_the_files_that_belong_to_it(given, seen, as
     ]
 
 
+@pytest.mark.parametrize("has_home", [True, False])
+@pytest.mark.parametrize(
+    "words", ["cluster backups sftp://nas/x", "cluster restore --from=ssh://nas"]
+)
+def test_a_host_key_is_saved_in_the_operators_home_or_nowhere(words, has_home):
+    if not has_home:
+        Path("home").touch()
+    state, printed = Path("home/.local/state").absolute(), run(*words.split()).stdout
+    assert f"\nXDG_STATE_HOME={state}\n" in printed
+    assert re.findall(r'"target=(.*)"', printed)[1:] == [f"{state}/quorumvault"] * has_home
+
+
 @pytest.mark.parametrize("given", ["../offline/ca.key", "link/ca.key"])
 def test_a_relative_path_may_lead_out_of_the_current_folder(given, monkeypatch):
     key = Path("offline/ca.key").absolute()
@@ -99,6 +112,14 @@ def test_a_path_that_the_container_cannot_have_is_named_and_hides_none_of_its_fi
     done = run("status", path, "--storage-option", "key=@/run/secrets/key")
     assert re.findall(r"container, which cannot reach (\S+)\.", done.stderr) == [path]
     assert done.stdout.count("--mount") == 1
+
+
+@pytest.mark.parametrize("option", ["--hsm /usr/lib/absent.so", "--hsm=/usr/lib/absent.so"])
+def test_the_hsms_library_is_not_looked_for_on_the_host(option):
+    done = run("site", "apply", "--help", *option.split(), "/usr/lib/other.so")
+    assert re.findall(r"container, which cannot reach (\S+)\.", done.stderr) == [
+        "/usr/lib/other.so"
+    ]
 
 
 @pytest.mark.parametrize(
