@@ -87,6 +87,12 @@ def unfinished_move(data_dir: Path) -> tuple[int, int] | None:
     return None
 
 
+def spare_copies(data_dir: Path) -> list[Path]:
+    """The LMDB files of unfinished rewrites, which the next start deletes; raises OSError."""
+    copies = (file.parent / CONVERTING / DATA_FILE for file in data_files(data_dir))
+    return [file for file in copies if file.exists()]
+
+
 def leftover_bytes(data_dir: Path) -> int:
     """The least disk space that the next start frees after an interrupted move or rewrite."""
     with suppress(OSError):
@@ -94,6 +100,5 @@ def leftover_bytes(data_dir: Path) -> int:
             found = layouts(data_dir)
             blocks = (sum(file.stat().st_blocks for file in found.get(n, ())) for n in move)
             return min(blocks) * STAT_BLOCK_BYTES
-        copies = (file.parent / CONVERTING / DATA_FILE for file in data_files(data_dir))
-        return sum(file.stat().st_blocks for file in copies if file.exists()) * STAT_BLOCK_BYTES
+        return sum(file.stat().st_blocks for file in spare_copies(data_dir)) * STAT_BLOCK_BYTES
     return 0

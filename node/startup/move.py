@@ -92,7 +92,7 @@ def _only(node: NodeConfig, path: Path, used: int) -> list[int]:
 
 def _check_copies(node: NodeConfig, used: Sequence[int], what: str, then: str) -> None:
     parts = [int(SPACE_FACTOR * each) for each in used]
-    if lack := lacking_space(node, parts):
+    if lack := lacking_space(node, parts, layout.spare_copies(node.data_dir)):
         raise DataDirError(f"{what} {lack}: free space, {then}") from OSError(errno.ENOSPC, lack)
     if max(parts) > node.store.map_bytes:
         raise DataDirError(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from contextlib import ExitStack, closing
@@ -297,6 +298,20 @@ def test_doctor_and_validate_check_the_room_for_a_conversion(old_node, monkeypat
             command(*validate)
     old_node.start(2)
     assert gather.move(config, shards) is None
+
+
+def test_the_copy_of_a_killed_conversion_counts_as_free_space(old_node, monkeypatch):
+    """The next start deletes it, so it must not keep `site apply` from starting the node."""
+    old_node.configure(2)
+    config, shards = node_toml.load(old_node.config), load(old_node.folder / "cluster.json").shards
+    store = old_node.data / "store-2/1"
+    give_disk(monkeypatch, store, 1000)
+    needed = int(re.search(r"needs (\d+) bytes", gather.move(config, shards).refusal)[1])
+    give_disk(monkeypatch, store, needed - 1)
+    assert gather.move(config, shards).refusal
+    (store / layout.CONVERTING).mkdir()
+    shutil.copy(store / "data.mdb", store / layout.CONVERTING)
+    assert not gather.move(config, shards).refusal
 
 
 def test_a_converted_copy_that_lacks_rows_never_becomes_active(old_node, monkeypatch):
