@@ -43,6 +43,10 @@ def write_docker(program=DOCKER, compose=COMPOSE, client="28.2.2", engine="", th
 
 def run(*words, connection="", typed="", **docker):
     write_docker(**docker)
+    return run_script(*words, connection=connection, typed=typed)
+
+
+def run_script(*words, connection="", typed=""):
     return subprocess.run(
         [*BASH, ROOT / "deploy/site/quorumvault", *words],
         env={
@@ -178,6 +182,20 @@ def test_a_node_that_a_step_has_stopped_does_not_return_after_a_boot(program, ve
     [ "$1" != compose ] || echo "$2" >calls"""
     run("site", "apply", program=program, then=docker)
     assert Path("machine/calls").read_text() == f"{verb}\n"
+
+
+@as_root
+@pytest.mark.parametrize("label", ["1", ""])
+def test_only_an_image_of_the_vault_is_asked_for_its_script(label):
+    Path("docker").write_text(f"""#!/bin/sh
+        case "$*" in
+        *quorumvault.site*) echo {label} ;;
+        *"site script"*) echo 'echo its script ran' ;;
+        esac""")
+    Path("docker").chmod(0o755)
+    done = run_script("site", "apply", "--image", "other:1")
+    assert (done.returncode, done.stdout) == ((0, "its script ran\n") if label else (2, ""))
+    assert ("other:1 is not an image" in done.stderr) == (not label)
 
 
 def test_only_the_command_itself_reads_what_is_piped_to_it():
