@@ -372,8 +372,11 @@ class SnapshotReceiver:
 
 def _pieces(parsed: Parsed) -> Iterator[tuple[Table, bytes]]:
     """Yield the packed rows of the new slot. A changed ledger row comes after the former one."""
-    parts: list[tuple[Table, Pairs]] = [("records", parsed.records)]
-    parts += [("ledger", parsed.own), ("ledger", parsed.ledger.rows)]
+    parts: list[tuple[Table, Pairs]] = [
+        ("records", parsed.records),
+        ("ledger", parsed.own),
+        ("ledger", parsed.ledger.rows),
+    ]
     for table, rows in parts:
         for start in range(0, len(rows), STAGE_RECORDS_PER_BATCH):
             yield table, rows.packed(start, start + STAGE_RECORDS_PER_BATCH)

@@ -111,7 +111,7 @@ def alarms(
 
 
 def unequal_settings(reports: Mapping[int, StatusReport]) -> Iterator[str]:
-    """One line for the settings that divide the nodes in the same way; old versions report none."""
+    """One line for the settings that divide the nodes in the same way."""
     nodes: dict[str, dict[str, list[int]]] = {}
     for node in sorted(reports):
         for name, digest in reports[node].settings.items():
