@@ -126,10 +126,8 @@ def roll(stack: Stack, _options: Sequence[str]) -> None:
     converge(stack, seats, force=True)
     known = min(images.running_level(f"{stack.project}-node-{n}") for n in SEATS)
     if stack.cluster and stack.cluster.level < known:
-        say(
-            f"The vault is still at level {stack.cluster.level}. 'make finalize' raises it to "
-            f"{known} and ends the way back."
-        )
+        level = stack.cluster.level
+        say(f"The vault is still at level {level}. 'make finalize' raises it to {known}.")
     say(f"Restarted: {', '.join(map(str, seats))}. Each of the five nodes has served a client.")
 
 

@@ -151,7 +151,6 @@ class StatusReport(Struct, frozen=True):
     jwks_failures: list[TenantLine] = []
     """The first few tenants whose keys cannot be fetched."""
     public_certificate_days_left: int | None = None
-    """Not in `certificates`, where older versions refuse a name that they do not know."""
     level: int = FIRST_LEVEL
     """The level in this node's cluster file."""
     levels: list[int] = field(default_factory=lambda: [FIRST_LEVEL])
