@@ -51,7 +51,7 @@ KEY_REPLACED: Final = Notice(
     "key-replaced",
     Message(
         "Another device has made a new key. This device still uses the old one; the new one opens"
-        " its backups too. ",
+        " its backups only in a storage that both devices use. ",
         TAKE_NEW_KEY,
         ".",
     ),
