@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING
 
 from chaos.plain_session import PlainSession, RequestFailedError
-from quorumvault._protocol import sealing
+from quorumvault._internal import sealing
 from quorumvault.connection import authority_of
 from quorumvault_engines._engines import (
     OpaqueOpenError,

@@ -12,7 +12,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final, Self
 from urllib.parse import urlsplit
 
-from quorumvault._protocol.wire import decode_problem
+from quorumvault._internal import decode_problem
 
 if TYPE_CHECKING:
     import ssl

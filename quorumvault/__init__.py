@@ -8,7 +8,7 @@ The names that this package exports are those of the SDK:
 
 The subpackages are:
 
-- `_protocol` and `_io`: the SDK's decisions, and the network, clock and files that it uses.
+- `_protocol` and `_io`: the SDK's values, and the I/O that it performs for the client's core.
 - `backup`: encrypted backups of a user's files.
 - `storage`: the folders and providers that hold file backups and the vault's own backups.
 - `testing`: a vault for an app's tests, which they may break.

@@ -20,8 +20,8 @@ from msgspec import Meta, Struct
 
 from quorumvault import _arguments, _pin_names
 from quorumvault._io.token import NamedToken, SelfSigned
+from quorumvault._log import log
 from quorumvault._protocol.nodes import Endpoint
-from quorumvault._protocol.session import log
 from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault

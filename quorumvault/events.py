@@ -17,9 +17,9 @@ from urllib.parse import urlencode
 
 from quorumvault import _arguments, connection
 from quorumvault._io import background
-from quorumvault._protocol.effect import Answer, Request
-from quorumvault._protocol.provenance import CACHE_REMEDY
-from quorumvault._protocol.session import REMEDIES
+from quorumvault._io.messages import Answer, Request
+from quorumvault._io.single_request import send_single
+from quorumvault._protocol.core import CACHE_REMEDY
 from quorumvault._protocol.wire import decode_answer, decode_problem
 from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
 from quorumvault.errors import Denied, Refused, Unavailable, VaultError
@@ -44,6 +44,12 @@ __all__ = ["Event", "EventPage", "EventReader", "InvalidWebhook", "account_hash"
 
 TOLERANCE_S: Final = 300
 T = TypeVar("T")
+
+_REMEDIES: Final = {
+    "certificate": "Sign in to this network or use another; if that does not help, update the app",
+    "certificate-dates": "Check this device's clock; if it is right, tell the vault's operator",
+    "proxy": "Check the proxy's settings",
+}
 
 
 class _CachedError(Exception):
@@ -223,15 +229,22 @@ class EventReader:
         waits_for_cache: bool = True,
     ) -> T:
         target = f"{path}?{urlencode(query)}".removesuffix("?")
-        request = Request("GET", target, waits_for_cache=waits_for_cache)
+        request = Request("GET", target)
         headers = {"Authorization": self._authorization, "X-Request-Id": os.urandom(8).hex()}
-        sending = self._transport.send(node, request, self._timeout_s, headers)
+        sending = send_single(
+            self._transport,
+            node,
+            request,
+            self._timeout_s,
+            headers,
+            waits_for_cache=waits_for_cache,
+        )
         reply = background.run(sending, self._timeout_s)
         if not isinstance(reply, Answer):
             if reply.cached and not waits_for_cache:
                 raise _CachedError
             advice = f". {CACHE_REMEDY}" if reply.cached else "; try again"
-            advice = f". {REMEDIES[reply.obstacle]}" if reply.obstacle else advice
+            advice = f". {_REMEDIES[reply.obstacle]}" if reply.obstacle else advice
             text = f"events cannot be read: {reply.detail}{advice}"
             raise Unavailable(text, reason="unreachable", charged="no", obstacle=reply.obstacle)
         if reply.status == HTTPStatus.OK:

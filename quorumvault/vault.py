@@ -10,7 +10,7 @@ import copy
 import dataclasses
 import re
 from functools import partial
-from typing import TYPE_CHECKING, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Self, TypeVar
 
 import msgspec
 
@@ -19,18 +19,15 @@ from quorumvault._constants import DEFAULT_TIMEOUT_S
 from quorumvault._io import background
 from quorumvault._io.account import Account, Pool
 from quorumvault._io.transport import Transport
-from quorumvault._protocol import operations, recovery
-from quorumvault._protocol.account_name import NameCheck
-from quorumvault._protocol.confirmed_status import confirmed_status
+from quorumvault._protocol import core
 from quorumvault._protocol.nodes import Endpoint
-from quorumvault._protocol.password import Guess, other_form, password_bytes
-from quorumvault._protocol.sealing import MAX_BACKUP_KEY_BYTES
 from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
 from quorumvault.connection import SignedToken, VaultMap
-from quorumvault.errors import VaultError
+from quorumvault.errors import AlreadyRegistered, VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
 from quorumvault_engines._engines import signed_share_check_keys
 from quorumvault_engines.api import Bytes32
+from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import parse_url
 
@@ -40,8 +37,8 @@ if TYPE_CHECKING:
     from pathlib import Path
     from uuid import UUID
 
+    from quorumvault._internal import Confirmation
     from quorumvault._io.token import Token
-    from quorumvault._protocol.confirmation import Confirmation
     from quorumvault._protocol.record import RecordStatus
     from quorumvault._protocol.registration import Registered
     from quorumvault.state_store import StateStore
@@ -313,9 +310,9 @@ class AsyncVault:
     ) -> Registered[bytes]:
         """Store a backup key under a password.
 
-        If the account has a key, the call succeeds only if `backup_key` is that key, and `register`
-        or `recover` has returned it with this state. The old password then works until the new one
-        is active.
+        If the account has a key, the call succeeds only if `backup_key` is that key, and it was
+        registered or recovered with this state. The old password then works until the new one is
+        active.
 
         Args:
             password: text is normalised according to RFC 8265, and bytes are used as they are.
@@ -333,20 +330,22 @@ class AsyncVault:
             Unavailable: the call did not finish in time; continue with `resume_registration`.
 
         """
-        secret = password_bytes(password)
+        typed = core.typed_password(password)
         key = None if backup_key is None else _arguments.binary(backup_key, "backup_key")
-        if key is not None and not 1 <= len(key) <= MAX_BACKUP_KEY_BYTES:
-            raise ValueError(f"a backup key must have 1-{MAX_BACKUP_KEY_BYTES} bytes")
-        replace, check = _arguments.flag(replace, "replace"), NameCheck(self._account.name)
-        flow = partial(operations.register_named, replace=replace, name_check=check)
-        if _arguments.flag(if_absent, "if_absent"):
-            if replace:
-                raise ValueError("replace and if_absent exclude each other; give one of them")
-            flow = partial(operations.register_if_absent)
-        registered = await self._account.call(
-            lambda session: flow(session, secret, key), name_check=check
-        )
-        return cast("Registered[bytes]", registered)
+        replace = _arguments.flag(replace, "replace")
+        if _arguments.flag(if_absent, "if_absent") and replace:
+            raise ValueError("replace and if_absent exclude each other; give one of them")
+        operation = {
+            "type": "register",
+            "password": typed,
+            "backup_key": core.encode_binary(key),
+            "replace": "any" if replace else "nothing" if if_absent else "same",
+        }
+        try:
+            return core.registered_of(await self._account.call(operation))
+        except AlreadyRegistered as error:
+            error.args = AlreadyRegistered(error.registration_id, if_absent=if_absent).args
+            raise
 
     async def change_password(self, old: str | bytes, new: str | bytes) -> Registered[bytes]:
         """Change the password, and keep the backup key. A wrong `old` password costs a guess.
@@ -354,11 +353,12 @@ class AsyncVault:
         Exactly one of the two passwords works at any moment. The call can raise the errors of
         `recover` and `register`.
         """
-        guess, secret = self._guess(old), password_bytes(new)
-        registered = await self._account.call(
-            lambda session: operations.change_password(session, guess, secret)
-        )
-        return cast("Registered[bytes]", registered)
+        operation = {
+            "type": "change-password",
+            "password": core.typed_password(old),
+            "new_password": core.typed_password(new),
+        }
+        return core.registered_of(await self._account.call(operation))
 
     async def resume_registration(self) -> Registered | None:
         """Finish an interrupted registration, or return None if there is none.
@@ -366,7 +366,8 @@ class AsyncVault:
         The result does not contain the key; call `recover` to get it. The errors are those of
         `register`.
         """
-        return await self._account.call(operations.resume)
+        outcome = await self._account.call({"type": "resume-registration"})
+        return core.registered_of(outcome) if outcome["type"] == "registered" else None
 
     async def abandon_registration(self) -> bool:
         """Discard an interrupted registration, and return whether there was one.
@@ -374,7 +375,7 @@ class AsyncVault:
         This needs no network, and undoes nothing: the new password may be valid already, or become
         so when a delayed request arrives. `status` reports that in `abandoned_is_active`.
         """
-        return await self._account.call(operations.abandon)
+        return bool((await self._account.call({"type": "abandon-registration"}))["existed"])
 
     async def recover(self, password: str | bytes) -> bytes:
         """Return the backup key. A wrong password costs a guess; the right one resets the count.
@@ -393,8 +394,8 @@ class AsyncVault:
                 the same process.
 
         """
-        guess = self._guess(password)
-        return await self._account.call(lambda session: operations.recover(session, guess))
+        operation = {"type": "recover", "password": core.typed_password(password)}
+        return b64u_decode((await self._account.call(operation))["backup_key"])
 
     async def status(self, *, timeout_s: float | None = None) -> RecordStatus:
         """Return the state of the key and the number of guesses left. This costs no guess.
@@ -402,7 +403,8 @@ class AsyncVault:
         `timeout_s` overrides the client's time limit for this call.
         """
         timeout_s = None if timeout_s is None else _arguments.seconds(timeout_s, "timeout_s")
-        return await self._account.call(operations.status, timeout_s, read_only=True)
+        outcome = await self._account.call({"type": "status"}, timeout_s, read_only=True)
+        return core.status_of(outcome)
 
     async def delete(self, *, only: bytes | None = None) -> None:
         """Delete the account's key permanently.
@@ -415,8 +417,7 @@ class AsyncVault:
 
         """
         only = None if only is None else _arguments.bytes32(only, "only")
-        check = NameCheck(self._account.name, destroys_key=True)
-        await self._account.call(lambda session: operations.delete(session, only), name_check=check)
+        await self._account.call({"type": "delete", "only": core.encode_binary(only)})
 
     async def remove_state(self, *, force: bool = False) -> None:
         """Remove the account's state from this device, for example when the user signs out.
@@ -433,12 +434,7 @@ class AsyncVault:
             StateFileError: the state is in use, too new or inaccessible.
 
         """
-        await self._account.remove_state(force=_arguments.flag(force, "force"))
-
-    def _guess(self, password: str | bytes) -> Guess:
-        has_short_limit = self._account.pool.timeout_s < recovery.SHORT_LIMIT_S
-        is_nfd_guess = other_form(password, nfd_guess=False) is None
-        return Guess(password_bytes(password), other_form(password), has_short_limit, is_nfd_guess)
+        await self._account.call({"type": "remove-state", "force": _arguments.flag(force, "force")})
 
 
 def _with_async_docs(twin: type[T]) -> type[T]:
@@ -583,15 +579,17 @@ class Vault:
     def _confirmed_status(
         self, confirmation: Confirmation, timeout_s: float | None = None
     ) -> RecordStatus | None:
-        """See `confirmed_status`. None in an app's fake that has not called `Vault.__init__`.
+        """The status at two data centers. None in an app's fake that has skipped `Vault.__init__`.
 
         This avoids `status`, which a subclass may cache.
         """
         twin = getattr(self, "_vault", None)
         if not isinstance(twin, AsyncVault):
             return None
-        flow = partial(confirmed_status, confirmation=confirmation)
-        return self._run(twin._account.call(flow, timeout_s, read_only=True), timeout_s)  # noqa: SLF001 - its twin
+        operation = {"type": "confirmed-status", **dataclasses.asdict(confirmation)}
+        outcome = self._run(twin._account.call(operation, timeout_s, read_only=True), timeout_s)  # noqa: SLF001 - its twin
+        confirmation.was_missed = outcome["was_missed"]
+        return core.status_of(outcome["status"])
 
     def _run(self, call: Coroutine[object, object, T], timeout_s: float | None = None) -> T:
         return background.run(call, timeout_s or self._vault._account.pool.timeout_s)  # noqa: SLF001 - its twin

@@ -8,7 +8,7 @@ process with a message on stderr, because the Raft state could be inconsistent.
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeAlias
+from typing import TypeAlias, final
 
 __version__: str
 
@@ -563,3 +563,57 @@ def usual_rows(
     Returns the rows to add to the ledger `own`, and the ids that the caller must judge itself.
     Every other record is valid, needs no level above the first, and leaves its row as it is.
     """
+
+# ---------------------------------------------------------------- the client's core
+# Messages are in JSON, as clients/core/README.md describes them.
+
+class CoreError(Exception):
+    """An error of the client's core, or a panic in it. Its argument is the error in JSON."""
+
+@final
+class CoreMemory:
+    """What calls leave to later calls of the process (clients/core/src/memory.rs)."""
+
+    def __new__(cls) -> CoreMemory: ...
+    def for_connection(self) -> CoreMemory:
+        """A memory that shares only the guesses of the process with this one."""
+
+    def for_account(self) -> CoreMemory:
+        """A memory that also shares what is known about the nodes."""
+
+    def forget_nodes(self) -> None:
+        """Let the nodes race again."""
+
+    def forget_guesses(self) -> None:
+        """Forget the interrupted attempts and the wrong last guesses of the process."""
+
+@final
+class CoreCall:
+    """One call, which its host drives step by step."""
+
+    def __new__(cls, task: bytes, memory: CoreMemory) -> CoreCall: ...
+    def step(self, given: bytes) -> bytes:
+        """Take the result of one effect, and return what the host must do next."""
+
+    def close(self) -> None:
+        """End the call, which then leaves what it has learned in its memory."""
+
+def core_stretch(given: bytes) -> bytes:
+    """Perform the effect `stretch`, without the GIL."""
+
+def core_password_forms(typed: bytes, nfd_guess: bool) -> tuple[bytes, bytes | None]:
+    """The first form of a task's password, and the second one if it has one."""
+
+def core_check_certificate(peer: bytes, certificate: bytes) -> tuple[str, int, int | None]:
+    """The vault, node and seat that a certificate in DER names, if it is that of `peer`."""
+
+def core_provenance(
+    sent_id: str, returned_ids: str, status: int, body: str
+) -> tuple[bool, bool, str | None]:
+    """Whether a response is a cache's, whether it is no node's, and its id if that is in doubt."""
+
+def core_summarize_state(state: str, key: bytes) -> str:
+    """A summary of the state for each of its vaults (clients/core/src/saved.rs)."""
+
+def core_disown_others(state: str, kept: bytes) -> str | None:
+    """The state in which no other registration is this device's; None if nothing changes."""

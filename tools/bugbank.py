@@ -8,8 +8,7 @@ without a patch no check may fail. With `Restores: N`, the simulator runs as wit
 with `Workers: N`, as with `--workers N`. Its devices are fast, so that a seed gets more work done.
 
 Patches with `Crate: raft` change a copy of the raft crate. These and patches of the Rust sources in
-`quorumvault_engines/` are compiled, with a shared build directory in `target/`. The tests of the
-SDK also run with the Rust client core, so the core of the patched tree is compiled for them.
+`quorumvault_engines/` and `clients/core/` are compiled, with a shared build directory in `target/`.
 """
 
 from __future__ import annotations
@@ -23,7 +22,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass, field
@@ -40,8 +38,9 @@ TABLE: Final = ROOT / "docs/internals/bug-bank.md"
 RAFT: Final = "raft-0.7.0"
 SCENARIOS: Final = "tests/chaos"
 UNITS: Final = ("tests/cluster", "tests/node")
-SDK_TESTS: Final = "tests/sdk"
-ENGINE_SOURCE: Final = re.compile(r"^\+\+\+ b/quorumvault_engines/.*\.rs$", re.MULTILINE)
+ENGINE_SOURCE: Final = re.compile(
+    r"^\+\+\+ b/(quorumvault_engines|clients/core)/.*\.rs$", re.MULTILINE
+)
 SEEDS: Final = 40
 SEED_S: Final = 120.0
 """A run that takes longer counts as hung, and the bug as caught."""
@@ -52,8 +51,6 @@ run.
 """
 CONTEXT: Final = 1
 """Unchanged lines around a change that must still match."""
-
-_building_core: Final = threading.Lock()
 
 
 class BugError(Exception):
@@ -203,16 +200,6 @@ def _build(tree: Path) -> str:
     return ""
 
 
-def _build_core(tree: Path) -> str:
-    """Compile the client core of a patched tree; returns the error message."""
-    command = ["make", "--silent", "-C", "clients", "WASM_PROFILE=quick", "build-jni"]
-    with _building_core:
-        # Cargo goes by the times of files, and another tree may have been built since the copy.
-        (tree / "quorumvault_engines/protocol/src/lib.rs").touch()
-        done = _run(command, tree, CARGO_TARGET_DIR=str(TARGET / "clients"))
-    return done.stderr.strip()[-300:] if done.returncode else ""
-
-
 def _run(
     command: list[str], where: Path, *, timeout: float = STAGE_S, **environment: str
 ) -> subprocess.CompletedProcess[str]:
@@ -327,10 +314,6 @@ def _tests(tree: Path, row: BugResult, bug: Bug | None) -> bool:
     units = [each for each in named if not each.startswith(SCENARIOS)]
     if not named:
         scenes, units = scenarios(tree), list(UNITS)
-    if any(each.startswith(SDK_TESTS) for each in units):
-        row.wrong = _build_core(tree)
-        if row.wrong:
-            return False
     return bool(
         (scenes and ask_tests(tree, row, "scenario test", scenes))
         or (units and ask_tests(tree, row, "unit test", units))

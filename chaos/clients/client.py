@@ -22,8 +22,8 @@ import msgspec
 
 from chaos.clients.expectation import Expectation
 from chaos.history import Event, Op, OperationHistory, Phase, Reply, wrapped_name
+from quorumvault._internal import sealing
 from quorumvault._jwk import private_jwk
-from quorumvault._protocol import sealing
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import (
     OpaqueOpenError,

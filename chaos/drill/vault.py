@@ -11,8 +11,7 @@ import msgspec
 
 from chaos.history import Reply
 from chaos.timeline import Service, service_of
-from quorumvault._io.transport import Transport
-from quorumvault._protocol.effect import NoAnswer, Request
+from quorumvault._internal import NoAnswer, Request, open_transport, send_single
 from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
@@ -33,7 +32,7 @@ class RunningVault:
         self._connection = connection
         endpoints = connection.endpoints
         authority = connection.ca_file or connection.arguments["ca_pem"] or ""
-        self._transport = Transport(endpoints, authority, connection.cluster_id)
+        self._transport = open_transport(endpoints, authority, connection.cluster_id)
         self._request_id = f"drill-{secrets.token_hex(8)}"
         """One for all requests, so that the transport sends a proxy a wrong password only once."""
         self._places = {each.node or 0: place for place, each in enumerate(endpoints)}
@@ -71,7 +70,7 @@ class RunningVault:
         # The checkers must know of every copy that can change the record.
         request = Request(method, path, data, once=method != "GET")
         self._asked_at.setdefault(node, time.monotonic())
-        answer = await self._transport.send(self._places[node], request, REQUEST_S, headers)
+        answer = await send_single(self._transport, self._places[node], request, REQUEST_S, headers)
         if isinstance(answer, NoAnswer):
             return self._noted(Reply(node, 0, {}, sent=answer.sent), answer.detail)
         try:

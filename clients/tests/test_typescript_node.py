@@ -14,7 +14,7 @@ from clients.tests.support import HOST_SCENARIOS, ROOT, check_program, check_rem
 from clients.tests.typescript_devices import PACKAGE, User, listening, node_device
 from clients.tests.typescript_project import documented
 from quorumvault import Vault
-from quorumvault._io.state_file import StateFile
+from tests.support.sdk.state_format import StateFile
 
 DRIVER = ("node", str(ROOT / "clients/typescript/test/drivers/node.js"))
 

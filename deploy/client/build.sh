@@ -21,9 +21,9 @@ quietly() { "$@" >"$work/log" 2>&1 || fail "$(cat "$work/log")"; }
 
 mkdir "$work/staged" "$work/unpacked"
 cp LICENSE deploy/client/pyproject.toml deploy/client/THIRD-PARTY-NOTICES.txt deploy/client/check_wheel.py "$work/staged"
-tar -c --exclude='*.so' --exclude=__pycache__ Cargo.lock quorumvault quorumvault_engines | tar -x -C "$work/staged"
-# The workspace and its lock file lose the phones' crates. No version changes.
-sed '/^members/s/, "clients[^"]*"//g' Cargo.toml >"$work/staged/Cargo.toml"
+tar -c --exclude='*.so' --exclude=__pycache__ Cargo.lock clients/core quorumvault quorumvault_engines | tar -x -C "$work/staged"
+# The workspace and its lock file lose the phones' boundary. No version changes.
+sed '/^members/s/, "clients\/ffi"//' Cargo.toml >"$work/staged/Cargo.toml"
 cd "$work/staged"
 quietly cargo update --workspace
 quietly maturin sdist --out "$work"

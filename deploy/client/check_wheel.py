@@ -4,7 +4,7 @@ import os
 from io import BytesIO
 
 import quorumvault
-from quorumvault._protocol.password import password_bytes
+from quorumvault._internal import password_bytes
 from quorumvault.file_encryption import decrypt_file, encrypt_file
 from quorumvault_engines import _engines
 

@@ -24,7 +24,7 @@ RUN pip install --quiet --require-hashes --no-deps -r build.lock \
       printf '[source]\ncrates-io.replace-with = "mirror"\nmirror.registry = "%s"\n' "$CARGO_MIRROR" >"$CARGO_HOME/config.toml"; \
     fi
 # The crate is compiled first and alone, so that a change of Python code does not compile it again.
-# Cargo reads the manifests of the clients, which are in the same workspace, and does not compile them.
+# The engines contain the client's core. Of the other clients, Cargo reads only the manifests.
 COPY pyproject.toml LICENSE THIRD-PARTY-NOTICES.txt Cargo.* ./
 COPY clients clients
 COPY quorumvault_engines/Cargo.toml quorumvault_engines/

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 from quorumvault._io import native
 from quorumvault._io.wakeup import new_wakeup
-from quorumvault._protocol.session import log
+from quorumvault._log import log
 from quorumvault.errors import Unavailable
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from aiohttp.abc import ResolveResult
     from aiohttp.connector import Connection
 
-    from quorumvault._protocol.effect import Race
+    from quorumvault._io.messages import Race
 
 STALLED_S: Final = 1.0
 """A handshake that takes longer goes on, but counts as failed until it succeeds."""

@@ -7,20 +7,18 @@ from __future__ import annotations
 
 import contextlib
 import errno
-from typing import TYPE_CHECKING, cast
-
-from msgspec import Struct
+from typing import TYPE_CHECKING, Final
 
 from quorumvault._files import release_lock, replace_file, take_lock
-from quorumvault._protocol.state import FORMAT, MAX_STATE_BYTES, State
-from quorumvault._protocol.state_format import decode_state, encode_state
-from quorumvault.errors import StateFileError, StateReason, Unfinished
-from quorumvault_engines.api import decode
+from quorumvault.errors import StateFileError, StateReason
 from quorumvault_engines.durable_file import remove_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
+
+MAX_STATE_BYTES: Final = 65_536
+"""The core refuses a larger state."""
 
 
 def reason_of(error: Exception) -> StateReason:
@@ -29,10 +27,6 @@ def reason_of(error: Exception) -> StateReason:
         return error.reason
     is_full = isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EDQUOT}
     return "full" if is_full else "inaccessible"
-
-
-class _Version(Struct):
-    format: int
 
 
 class StateFile:
@@ -49,7 +43,7 @@ class StateFile:
         self.name = "the state in memory" if path is None else f"the state file {path}"
         self.durable = path is not None
         self.is_busy: Callable[[], bool] = lambda: False
-        self._memory = State()
+        self._memory: str | None = None
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
@@ -84,96 +78,40 @@ class StateFile:
             f"{self.name} is in use by another call; wait until it is over", reason="in-use"
         )
 
-    def load(self) -> State:
-        """Read the state; an empty one if there is no file.
-
-        Raises:
-            StateFileError: the file is damaged, too large, or written by a newer version.
-
-        """
-        text = self._read()
-        if text is None:
+    def read(self) -> str | None:
+        """The text of the state, which only the core interprets; None if there is no file."""
+        if self.path is None:
             return self._memory
-        if len(text) > MAX_STATE_BYTES:
-            raise StateFileError(
-                f"{self.name} is not a state file: it is too large", reason="damaged"
-            )
         try:
-            version = decode(_Version, text).format
-            if version == FORMAT:
-                return decode_state(text)
-        except (ValueError, RecursionError) as error:
-            # Leave out the decoder's message, which may quote secrets from the file.
-            raise StateFileError(
-                f"{self.name} is damaged; remove it to start afresh"
-                " (rollback detection then starts afresh, too)",
-                reason="damaged",
-            ) from error
-        raise StateFileError(
-            f"{self.name} has format {version}, this version knows {FORMAT}: update quorumvault",
-            reason="too-new",
-        )
+            with self.path.open("rb") as file:
+                return file.read(MAX_STATE_BYTES + 1).decode(errors="replace")
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise StateFileError(f"cannot read {self.name}: {error}") from error
 
-    def save(self, state: State) -> None:
+    def write(self, text: str) -> None:
         """Replace the file atomically and durably, mode 0600.
 
         Raises:
             StateFileError: the disk refused; the file is unchanged.
 
         """
-        if self.durable:
-            self._write(encode_state(state))
-        else:
-            self._memory = state
-
-    def remove(self, *, force: bool) -> None:
-        """Remove the state. Without `force`, it must be damaged or hold nothing unfinished.
-
-        Raises:
-            Unfinished: it holds an interrupted guess or registration.
-            StateFileError: it cannot be read now, is too new, or the disk refused.
-
-        """
-        if not force and self._has_unfinished_work():
-            raise Unfinished(
-                f"{self.name} holds an interrupted guess or registration, which may be the only way"
-                " to the key; nothing was removed. Recover the key or resume the registration"
-                " first, or force the removal"
-            )
-        self._memory = State()
-        if self.durable:
-            self._erase()
-
-    def _has_unfinished_work(self) -> bool:
-        try:
-            state = self.load()
-        except StateFileError as error:
-            if error.reason != "damaged":
-                raise
-            return False
-        return state.has_open_attempt or state.has_open_registration
-
-    def _erase(self) -> None:
-        try:
-            remove_file(cast("Path", self.path))
-        except OSError as error:
-            raise StateFileError(f"cannot remove {self.name}: {error.strerror}") from error
-
-    def _read(self) -> bytes | None:
         if self.path is None:
-            return None
+            self._memory = text
+            return
         try:
-            with self.path.open("rb") as file:
-                return file.read(MAX_STATE_BYTES + 1)
-        except FileNotFoundError:
-            return None
-        except OSError as error:
-            raise StateFileError(f"cannot read {self.name}: {error}") from error
-
-    def _write(self, text: bytes) -> None:
-        try:
-            replace_file(cast("Path", self.path), text)
+            replace_file(self.path, text.encode())
         except OSError as error:
             raise StateFileError(
                 f"cannot write {self.name}: {error.strerror}", reason=reason_of(error)
             ) from error
+
+    def erase(self, empty: str) -> None:  # noqa: ARG002 - for a subclass
+        """Remove the state. A store that cannot remove anything writes `empty` instead."""
+        self._memory = None
+        if self.path is not None:
+            try:
+                remove_file(self.path)
+            except OSError as error:
+                raise StateFileError(f"cannot remove {self.name}: {error.strerror}") from error

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from quorumvault import _arguments
 from quorumvault._io.state_file import StateFile, reason_of
-from quorumvault._protocol.session import log
-from quorumvault._protocol.state import State
+from quorumvault._log import log
 from quorumvault.errors import StateFileError
 from quorumvault.state_store import StateStore
 
@@ -44,17 +43,18 @@ class _StoredState(StateFile):
             except StateFileError as error:  # this must not cost the caller its result
                 log.warning("%s", error)
 
-    def _read(self) -> bytes | None:
-        found = self._call("read", self._store.load)
-        return None if found is None else _arguments.binary(found, "the result of StateStore.load")
+    def read(self) -> str | None:
+        if (found := self._call("read", self._store.load)) is None:
+            return None
+        return _arguments.binary(found, "the result of StateStore.load").decode(errors="replace")
 
-    def _write(self, text: bytes) -> None:
-        self._call("write", lambda: self._store.save(text))
+    def write(self, text: str) -> None:
+        self._call("write", lambda: self._store.save(text.encode()))
 
-    def _erase(self) -> None:
+    def erase(self, empty: str) -> None:
         remove = getattr(self._store, "remove_state", None)
         if remove is None:
-            self.save(State())
+            self.write(empty)
         elif inspect.iscoroutinefunction(remove):
             raise TypeError(_NOT_PLAIN)
         else:

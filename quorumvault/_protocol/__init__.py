@@ -1,6 +1,5 @@
-"""The rules of a client (docs/protocol/client.md), as generators without I/O.
+"""The values that the SDK exchanges with the client's core (clients/core) and with the nodes.
 
-Each flow yields the effects of `effect.py`, and `quorumvault._io` performs them. Start with
-`operations.py`, which has the flow of each call of `Vault`, and then read `recovery.py`. Most files
-have the name of their counterpart in `clients/core/src` or `clients/core/src/flows`.
+Nothing here decides or does I/O. `core.py` turns the core's messages into results and errors. The
+pickles of applications name `nodes.py`, `record.py` and `registration.py`, so do not move them.
 """

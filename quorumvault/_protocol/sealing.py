@@ -1,7 +1,8 @@
 """Encrypts the seed of the proof key and the backup key, under OPAQUE's export_key.
 
 Byte layouts and labels: client.md, The boxes. The vault keeps both and
-can open neither (I11).
+can open neither (I11). The SDK seals in the core. This second implementation serves the programs
+that check a vault or a client, which must not share the core's mistakes.
 """
 
 from __future__ import annotations
@@ -26,11 +27,6 @@ MAX_BACKUP_KEY_BYTES: Final = MAX_WRAPPED_KEY_BYTES - OVERHEAD_BYTES
 
 if SEED_BYTES + OVERHEAD_BYTES != PROOF_BOX_BYTES:
     raise RuntimeError("the proof box's parts do not add up to its length")
-
-
-def random_key() -> bytes:
-    """32 random bytes: a backup key, or the seed of a proof key."""
-    return os.urandom(SEED_BYTES)
 
 
 def _cipher(export_key: bytes, label: str) -> AESGCM:

@@ -10,9 +10,6 @@ from msgspec import Struct
 from quorumvault.errors import Charged, Tampered
 from quorumvault_engines.api import Code, decode
 
-MAX_ANSWER_BYTES: Final = 65_536
-"""The largest honest answer (a wrapped key, or the table of nodes) stays below 8 KiB."""
-
 _LINE_TOO_LONG: Final = re.compile(rb"Got more than (\d{1,9}) bytes")
 """How a node's HTTP parser refuses a request. The rest of its text quotes the token."""
 

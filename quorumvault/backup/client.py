@@ -13,8 +13,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Literal, Self, TypeVar
 
 from quorumvault import _arguments, _platform
+from quorumvault._internal import password_bytes
 from quorumvault._platform import refused_by_host
-from quorumvault._protocol.password import password_bytes
 from quorumvault._tracebacks import decorate_methods, methods_hide_secrets
 from quorumvault.backup.errors import AlreadyEnabled, BackupError, NotEnabled
 from quorumvault.backup.key.copies import Copies

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from quorumvault._protocol.password import password_bytes
+from quorumvault._internal import password_bytes
 from quorumvault.cli.terminal import ask_secret, confirm
 
 if TYPE_CHECKING:

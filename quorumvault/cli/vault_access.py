@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import typer
 
+from quorumvault.cli.claims import claims_of, has_name, name_in
 from quorumvault.cli.terminal import say
 from quorumvault.cli.token_command import CommandTokens, TokenCommand
 from quorumvault_engines.inputs.files import read_bytes, read_token
@@ -153,7 +154,6 @@ def _by_connection(options: VaultOptions, path: Path, account: str) -> VaultAcce
 def _by_tokens(options: VaultOptions, path: Path, source: TokenSource) -> VaultAccess:
     """By a connection file and a token that somebody else has signed."""
     from quorumvault import connection
-    from quorumvault._protocol.account_name import has_name, name_in
 
     vaults = connection.VaultMap(path)
     token, claims = _token(source, "--token-file")
@@ -211,8 +211,6 @@ def _token(source: TokenSource, option: str) -> tuple[Token, dict[str, object]]:
 
 def _claims(token: str, option: str) -> dict[str, object]:
     """The claims, to find the state file; only the vault verifies the token."""
-    from quorumvault._protocol.account_name import claims_of
-
     claims = claims_of(token)
     if claims is None or not isinstance(claims.get("iss"), str):
         raise typer.BadParameter(f"{option} does not hold a JWT with iss")
@@ -221,8 +219,6 @@ def _claims(token: str, option: str) -> dict[str, object]:
 
 def _state_of_token(ca: Path | bytes, claims: dict[str, object], account: str | None) -> Path:
     """The default state file. The tenant may name its accounts in another claim than `sub`."""
-    from quorumvault._protocol.account_name import has_name, name_in
-
     issuer = str(claims["iss"])
     lasting = {name: value for name, value in claims.items() if name not in _CHANGING_CLAIMS}
     subject = name_in(claims.get("sub")) or json.dumps(lasting, sort_keys=True)

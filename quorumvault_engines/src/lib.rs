@@ -3,7 +3,8 @@
 //! A node's store (`store`), and work on many rows at once (`packed`, `rows`, `census`).
 //! The files that a node catches up or is restored from (`pairs`, `usual_rows`, `usual_restored`,
 //! `row_writer`).
-//! `boundary` exposes the modules to Python; `_engines.pyi` documents that interface.
+//! `boundary` exposes the modules to Python, and `client` exposes the crate `quorumvault-core`.
+//! `_engines.pyi` documents that interface.
 
 pub use quorumvault_protocol::{dleq, enc, group, opaque_client, sign, signed_share, threshold};
 
@@ -15,6 +16,8 @@ pub mod rows;
 mod boundary;
 #[cfg(feature = "node")]
 mod census;
+#[cfg(feature = "python")]
+mod client;
 #[cfg(feature = "node")]
 mod multiraft;
 #[cfg(feature = "node")]
@@ -32,6 +35,7 @@ mod usual_rows;
 #[pyo3::pymodule]
 fn _engines(module: &pyo3::Bound<'_, pyo3::types::PyModule>) -> pyo3::PyResult<()> {
     boundary::register(module)?;
+    client::register(module)?;
     #[cfg(feature = "node")]
     multiraft::register(module)?;
     #[cfg(feature = "node")]

@@ -108,7 +108,7 @@ def test_a_wrong_password_shows_the_remaining_guesses_and_exits_with_6(shell):
     ],
 )
 def test_every_final_refusal_has_its_exit_code(shell, monkeypatch, status, code, ends):
-    monkeypatch.setattr("quorumvault._protocol.attempt.OTHER_DEVICE_WAITS_S", ())
+    skip_pauses(monkeypatch)
     shell.served.vault.interfere = lambda call, answer: (
         problem(status, code) if call.path == "/v1/attempts" else answer()
     )

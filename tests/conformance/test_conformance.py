@@ -1,26 +1,24 @@
-"""The SDK passes every scenario of the conformance test, and fails it with the mistake."""
+"""The SDK passes every scenario of the conformance test, and a client with its mistake fails it."""
 
 from __future__ import annotations
 
 import re
 import runpy
 from functools import partial
+from importlib import import_module
 from typing import get_args
 
 import msgspec
 import pytest
 
 from cluster.transport.certificates import create_authority
-from quorumvault import Vault
 from quorumvault.conformance import contract
 from quorumvault.conformance.listeners import Listeners
 from quorumvault.conformance.scenarios import SCENARIOS
 from quorumvault.conformance.trial import Trial, ask_for_features
 from quorumvault.conformance.vault import HonestVault
 from tests.support import ROOT
-from tests.support.sdk import client_mistakes
-from tests.support.sdk.client import Client
-from tests.support.sdk.python_flows import PythonFlows
+from tests.support.sdk import client_mistakes, released_client
 from tests.support.sdk.served_vault import skip_pauses
 
 BY_NAME = {each.name: each for each in SCENARIOS}
@@ -39,9 +37,10 @@ FAILURE_NEEDS_REAL_TIME = (*PASS_NEEDS_REAL_TIME, "overtaken-status")
 class Sdk:
     """The example client, in this process and without Argon2."""
 
-    def __init__(self) -> None:
-        self.perform = runpy.run_path(str(ROOT / "docs/examples/conformance_client.py"))["perform"]
-        self.perform.__globals__["Vault"] = partial(Vault, hazmat_identity_ksf=True)
+    def __init__(self, example=ROOT / released_client.EXAMPLE) -> None:
+        self.perform = runpy.run_path(str(example))["perform"]
+        names = self.perform.__globals__
+        names["Vault"] = partial(names["Vault"], hazmat_identity_ksf=True)
 
     def run(self, task):
         return msgspec.convert(self.perform(msgspec.to_builtins(task)), contract.Result)
@@ -63,8 +62,24 @@ def _no_pauses(monkeypatch):
     skip_pauses(monkeypatch)
 
 
-def play(name, listeners, features=FEATURES):
-    return Trial(BY_NAME[name], listeners, Sdk(), hazmat_identity_ksf=True).run(lambda: features)
+@pytest.fixture(scope="module")
+def released_folder(tmp_path_factory):
+    released_client.extract(folder := tmp_path_factory.mktemp("released"))
+    return folder
+
+
+@pytest.fixture
+def released(released_folder, monkeypatch):
+    """The client into which the mistakes are put."""
+    monkeypatch.syspath_prepend(released_folder)
+    import_module("released_sdk.served_vault").skip_pauses(monkeypatch)
+    return Sdk(released_folder / "released_sdk/conformance_client.py")
+
+
+def play(name, listeners, features=FEATURES, client=None):
+    return Trial(BY_NAME[name], listeners, client or Sdk(), hazmat_identity_ksf=True).run(
+        lambda: features
+    )
 
 
 def case(name, value, for_release):
@@ -76,11 +91,14 @@ def use_virtual_time(monkeypatch, listeners):
 
     async def call(account, flow, *_, **__):
         previous = account._previous and listeners._previous.vault
-        client = Client(listeners.vault, account._store.path, pinned=True, previous=previous)
+        helpers = import_module("released_sdk.client")
+        client = helpers.Client(
+            listeners.vault, account._store.path, pinned=True, previous=previous
+        )
         client.has_keys = account.pool.signing_keys is not None
-        return PythonFlows(client).run(flow)
+        return helpers.PythonFlows(client).run(flow)
 
-    monkeypatch.setattr("quorumvault._io.account.Account.call", call)
+    monkeypatch.setattr("released_sdk._io.account.Account.call", call)
     serve = HonestVault.serve
     monkeypatch.setattr(
         HonestVault,
@@ -102,19 +120,21 @@ def test_the_sdk_passes(name, listeners):
     "row", [case(row[0], row, FAILURE_NEEDS_REAL_TIME) for row in client_mistakes.MISTAKES]
 )
 @pytest.mark.sample(40)
-def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, monkeypatch):
+def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, released, monkeypatch):
     name, says, *edits = row
     if not NEED_SOCKETS.fullmatch(name):
         use_virtual_time(monkeypatch, listeners)
-        assert play(name, listeners).result == "passed"
+        assert play(name, listeners, client=released).result == "passed"
     for edit in edits:
         client_mistakes.apply(monkeypatch, *edit)
-    verdict = play(name, listeners)
+    verdict = play(name, listeners, client=released)
     assert verdict.result == "failed", "\n".join(verdict.trace)
     assert says in verdict.mistake
 
 
-def test_every_known_mistake_still_applies_to_the_sdk(monkeypatch):
+@pytest.mark.slow
+@pytest.mark.usefixtures("released")
+def test_every_known_mistake_applies(monkeypatch):
     for edit in {edit for _, _, *edits in client_mistakes.MISTAKES for edit in edits}:
         with monkeypatch.context() as patch:
             client_mistakes.apply(patch, *edit)

@@ -29,12 +29,12 @@ def test_the_size_of_the_core_is_right_within_a_tenth(page):
 def test_the_core_has_the_code_that_the_rules_name(rule):
     section = (ROOT / "docs/spec/rules.md").read_text().partition(f"## {rule} ")[2]
     code = section.partition("- Code:")[2].partition("- Tests:")[0]
-    assert set() < set(re.findall(r"`(\S+\.py)`", code)) <= CORE
+    assert set() < set(re.findall(r"`(\S+\.(?:py|rs))`", code)) <= CORE
 
 
 def test_only_the_listed_file_of_the_sdk_signs_proofs():
-    sources = (ROOT / "quorumvault/_protocol").glob("*.py")
-    assert [each.name for each in sources if "prove_message" in each.read_text()] == ["proof.py"]
+    sources = (ROOT / "clients/core/src/flows").glob("*.rs")
+    assert [each.name for each in sources if "proof_message" in each.read_text()] == ["proof.rs"]
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_only_the_listed_file_of_the_sdk_signs_proofs():
     [
         "cluster/state_machine/*.py",
         "node/api/*.py",
-        "quorumvault/_protocol/*.py",
+        "clients/core/src/**/*.rs",
         "quorumvault_engines/protocol/src/*.rs",
     ],
 )

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from quorumvault._protocol.password import other_form, password_bytes
+from quorumvault._protocol.core import password_forms
 from quorumvault.backup.key.digits import show_digits
 from quorumvault_engines.encoding import enc
 from tests.support.docs import pages
@@ -142,7 +142,6 @@ def test_the_file_is_current():
 @pytest.mark.parametrize("name", PASSWORDS)
 def test_the_sdk_prepares_each_password_as_its_vector_says(name):
     typed, prepared, second = PASSWORDS[name]
-    assert password_bytes(typed) == prepared.encode()
-    assert other_form(typed) == (second and second.encode())
-    kept = None if name in NFD_GUESSES else other_form(typed)
-    assert other_form(typed, nfd_guess=False) == kept
+    assert password_forms(typed) == (prepared.encode(), second and second.encode())
+    kept = None if name in NFD_GUESSES else password_forms(typed)[1]
+    assert password_forms(typed, nfd_guess=False)[1] == kept

@@ -22,13 +22,13 @@ from hsm.key_names import KEY_BYTES, held_names
 from hsm.package import Header, close_package, open_package, read_header
 from node.config import node_toml
 from quorumvault import connection
-from quorumvault._io.state_file import StateFile
-from quorumvault._protocol.state import State
+from quorumvault._internal import SavedState
 from quorumvault.admin.deploy import inventory
 from quorumvault.errors import StateFileError
 from quorumvault_engines import api
 from tests.support.cluster.cluster_files import VALID_DOCUMENT
 from tests.support.fuzz.fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid
+from tests.support.sdk.state import State
 
 NODES = st.permutations(VALID_DOCUMENT["nodes"])
 CLUSTERS = NODES.map(lambda nodes: VALID_DOCUMENT | {"nodes": nodes})
@@ -211,11 +211,11 @@ def _plain(value: Any) -> Any:
 def test_a_state_file_is_refused_without_quoting_it_or_saved_as_it_was_read(folder, foreign):
     path = folder / "state.json"
     path.write_bytes(foreign)
-    file = StateFile(path)
-    state = decoded(lambda _: file.load(), StateFileError, foreign)
-    if state is not None:
-        file.save(state)
-        assert file.load() == state
+    file = SavedState(path)
+    has_attempt = decoded(lambda _: file.has_open_attempt(), StateFileError, foreign)
+    if has_attempt is not None:
+        file.disown_others(b"")
+        assert file.has_open_attempt() == has_attempt
 
 
 ODD_KEY = "a\n\x1b[2Jb"

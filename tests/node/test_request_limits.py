@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 from contextlib import AsyncExitStack
-from uuid import UUID
 
 import aiohttp
 import pytest
@@ -14,10 +13,7 @@ from aiohttp import web
 from node.listeners import Listeners
 from quorumvault import Denied
 from quorumvault._io.token import get_token
-from quorumvault._protocol.effect import Answer, Request
-from quorumvault._protocol.nodes import Endpoint
-from quorumvault._protocol.session import Session
-from quorumvault._protocol.state import State
+from tests.support.sdk.recoveries import error_for
 
 
 @pytest.mark.parametrize(
@@ -25,8 +21,13 @@ from quorumvault._protocol.state import State
     [
         ("client", 4097, 0, "over 4096 bytes; the operator must raise max_token_bytes"),
         ("client", 16_384, 0, "over 4096 bytes; the operator must raise max_token_bytes"),
-        ("client", 17_000, 0, "over the 16640 bytes"),
-        ("ops", 9000, 0, "over the 8190 bytes"),  # like the client listener of release 0.2.0
+        ("client", 17_000, 0, "too long for a line of HTTP"),
+        (
+            "ops",
+            9000,
+            0,
+            "too long for a line of HTTP",
+        ),  # like the client listener of release 0.2.0
         ("client", 100, 9000, "at most 8192 bytes"),
     ],
 )
@@ -41,9 +42,7 @@ async def test_the_error_names_the_limit_and_not_the_token(
             closing, listener, vault.nodes[1].api.serve, None
         )
         async with http.post(url, headers=headers, data=bytes(body_bytes)) as got:
-            answer = Answer(0, 1, UUID(int=7), got.status, await got.read(), None, 0.0)
-    session = Session((Endpoint("https://node-1"),), State())
-    error = session.record_reply(answer, Request("POST", "/v1/attempts", charges=True)).error
+            error = error_for(got.status, await got.read(), "attempt")
     assert said in str(error)
     assert ("TTT" in str(error), error.charged) == (False, "no")
 

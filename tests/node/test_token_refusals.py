@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from types import SimpleNamespace
 
 import jwt
 import pytest
@@ -13,11 +12,11 @@ from node.api import sign_in
 from node.api.key_sets import PAUSE_S, REFRESH_S
 from node.api.tokens import REPAIR_RETRY_AFTER_S, Scope
 from node.problems import Code, Problem
-from quorumvault._protocol.refusal import MAX_DETAIL_CHARS, error_of
-from quorumvault._protocol.wire import decode_problem
 from tests.support.node.issuer import jwk
 from tests.support.node.verifier import AL, JWK, KEYS, PLAIN, RSA, b64
 from tests.support.node.verifier import node as node  # noqa: PLC0414 - a fixture
+from tests.support.sdk.core_source import constant
+from tests.support.sdk.recoveries import error_for
 
 ACCOUNT = "a-private-name"
 
@@ -46,9 +45,7 @@ def check_advice(problem: Problem, actor: str) -> None:
     assert re.search(r"; the (user|app|operator) must ", problem.detail)[1] == actor
     assert not re.search("grant|remove", problem.detail)
     assert all(risk in problem.detail for step, risk in RISKS.items() if step in problem.detail)
-    assert len(problem.detail) <= MAX_DETAIL_CHARS
-    answer = SimpleNamespace(status=problem.status, node=1, body=problem.body())
-    error = error_of(decode_problem(problem.body()), answer, "node 1", "no")
+    error = error_for(problem.status, problem.body())
     assert str(error).endswith(problem.detail)
 
 
@@ -208,7 +205,7 @@ async def test_a_client_learns_why_a_key_set_is_missing_and_whether_to_wait(node
     assert (problem.code, problem.status) == (Code.ISSUER_UNAVAILABLE, 503)
     assert cause in problem.detail
     assert "127.0.0.1" not in problem.detail
-    assert len(problem.detail) <= MAX_DETAIL_CHARS
+    assert len(problem.detail) <= constant("error.rs", "MAX_CHARS")
     assert f"; the {'operator' if needs_repair else 'app'} must " in problem.detail
     assert problem.headers()["Retry-After"] == str(REPAIR_RETRY_AFTER_S if needs_repair else 1)
     findings = await node.doctor(token(node))

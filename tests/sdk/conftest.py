@@ -1,28 +1,28 @@
-"""Runs the tests of the client's rules with the Python SDK's flows and with the Rust core."""
+"""Runs a test with both kinds of host of the core, if it depends on the kind."""
 
 from __future__ import annotations
+
+import inspect
 
 import pytest
 
 from tests.support.sdk.client import Client
-from tests.support.sdk.python_flows import PythonFlows
-from tests.support.sdk.rust_core import RustCore
+from tests.support.sdk.rust_core import PythonCore, RustCore
 
-IMPLEMENTATIONS = {"python": PythonFlows, "core": RustCore}
+HOSTS = {"python": PythonCore, "core": RustCore}
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Run each test that uses `Client` with both implementations, unless it needs real sockets."""
-    has_sockets = "unstarted" in metafunc.fixturenames
-    only_python = has_sockets or metafunc.definition.get_closest_marker("only_python")
-    if getattr(metafunc.module, "Client", None) is Client and not only_python:
-        metafunc.parametrize("each_client", list(IMPLEMENTATIONS), indirect=True)
+    """The hosts differ in their defaults, and in what a client knows that is not `pinned`."""
+    arguments = inspect.signature(metafunc.function).parameters
+    if "each_client" in arguments or ("pinned" in arguments and "served" not in arguments):
+        metafunc.parametrize("each_client", list(HOSTS), indirect=True)
 
 
 @pytest.fixture(autouse=True)
 def each_client(request):
-    """Choose the implementation for every `Client` of the test, and return its name."""
+    """Choose the host for every `Client` of the test, and return its name."""
     name = getattr(request, "param", "python")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Client, "implementation", IMPLEMENTATIONS[name])
+        patch.setattr(Client, "implementation", HOSTS[name])
         yield name

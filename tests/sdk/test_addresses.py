@@ -11,9 +11,9 @@ import pytest
 
 from quorumvault import Endpoint
 from quorumvault._io import connector
+from quorumvault._io.messages import Race, Request
 from quorumvault._io.proxy import proxy_for
 from quorumvault._io.transport import Transport
-from quorumvault._protocol.effect import Race, Request
 
 NAME, GOOD, BAD, CLOSED = "vault.test", "127.0.0.1", "127.0.0.2", "127.0.0.3"
 CLOSED_V6 = f"::ffff:{CLOSED}"

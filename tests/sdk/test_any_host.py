@@ -22,7 +22,7 @@ from quorumvault._io import background, caller, threads
 from quorumvault.backup import AsyncBackup, BackupError
 from tests.support.backup.storage_servers import empty_bucket, make_bucket, served_s3
 from tests.support.sdk.host_programs import ASYNC_TOKENS
-from tests.support.sdk.served_vault import KEY, open_vault
+from tests.support.sdk.served_vault import KEY, open_vault, set_patience
 from tests.support.waiting import wait_until
 
 OPEN = """
@@ -135,8 +135,8 @@ except KeyboardInterrupt:
     ),
     "the exit during Argon2id": (
         """
-from quorumvault._protocol import registration
-finish, running = registration.opaque_registration_finish, threading.Event()
+from quorumvault._io import runner
+finish, running = runner.core_stretch, threading.Event()
 def announce(*arguments, **options):
     running.set()
     finish(*arguments, **options)
@@ -144,7 +144,7 @@ def announce(*arguments, **options):
 class Slow:
     def __del__(self, sleep=time.sleep):
         sleep(1.5)
-registration.opaque_registration_finish, slow = announce, Slow()
+runner.core_stretch, slow = announce, Slow()
 vault = open_vault(hazmat_identity_ksf=False)
 threading.Thread(target=vault.register, args=["right"], daemon=True).start()
 print(running.wait())
@@ -345,7 +345,7 @@ def test_a_library_that_mocks_aiohttp_is_named(served, monkeypatch):
 
 
 def test_tracing_sees_the_requests_and_no_failure_of_a_call_that_works(served, monkeypatch):
-    monkeypatch.setattr("quorumvault._protocol.pace.PATIENCE_S", 60)
+    set_patience(monkeypatch, 60)
     trace, init, failed, ended = aiohttp.TraceConfig(), aiohttp.ClientSession.__init__, [], []
 
     async def note(_session, _context, event):

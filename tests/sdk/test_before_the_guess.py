@@ -5,15 +5,11 @@ from __future__ import annotations
 import pytest
 
 from quorumvault import errors
-from quorumvault._protocol import operations
-from quorumvault._protocol.password import Guess
 from quorumvault.conformance.vault import HonestVault
 from quorumvault.conformance.wire import problem
+from quorumvault_engines._engines import CoreMemory
 from tests.support.sdk.client import Client
-from tests.support.sdk.python_flows import PythonFlows
 from tests.support.sdk.recoveries import KEY, fail, guess, registered, save_a_proof, serve
-
-without_storage = pytest.mark.only_python("the core always has a storage")
 
 
 @pytest.mark.parametrize("call", ["recover", "change_password"])
@@ -43,15 +39,15 @@ def test_a_vault_that_was_rolled_back_costs_no_guess(used_for):
     assert (caught.value.charged, vault.record.attempts) == ("no", ())
 
 
+def volatile_phone():
+    return Client(registered(), None, nodes=(1,), memory=CoreMemory(), is_volatile=True)
+
+
 def recover(phone, password, *, is_short=True, has_file=False):
-    def call(session):
-        session.durable = has_file
-        return operations.recover(session, Guess(password, has_short_limit=is_short))
-
-    return PythonFlows(phone).run(call)
+    phone.is_volatile, phone.timeout_s = not has_file, 9.999 if is_short else 10
+    return phone.recover(password)
 
 
-@without_storage
 @pytest.mark.parametrize(
     ("limit", "left", "is_short", "has_file", "end"),
     [
@@ -76,10 +72,9 @@ def test_only_a_short_call_without_a_state_file_is_refused_the_last_guesses(
     assert len(vault.record.attempts) == limit - left + (end is errors.WrongPassword)
 
 
-@without_storage
 @pytest.mark.parametrize(("has_proof", "reads"), [(False, 1), (True, 2)])
 def test_a_short_call_reads_the_count_again_only_after_a_saved_proof(has_proof, reads):
-    phone = Client(registered(), None, nodes=(1,))
+    phone = volatile_phone()
     if has_proof:
         guess(phone.vault, 7)
         save_a_proof(phone)
@@ -88,9 +83,8 @@ def test_a_short_call_reads_the_count_again_only_after_a_saved_proof(has_proof, 
     assert [each.step for each in phone.vault.calls].count("record") == reads
 
 
-@without_storage
 def test_a_short_call_may_continue_a_last_guess_whose_lapsed_proof_is_refused():
-    phone = Client(registered(), None, nodes=(1,))
+    phone = volatile_phone()
     guess(phone.vault, 7)
     save_a_proof(phone)
     phone.now += 48 * 3600

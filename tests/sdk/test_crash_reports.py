@@ -14,8 +14,8 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
 from quorumvault import AsyncVault, Vault, backup, connection, errors, events
+from quorumvault._io import runner
 from quorumvault._io.transport import Transport
-from quorumvault._protocol import registration
 from quorumvault.backup import AsyncBackup, Backup, FileKeyStore, MemoryKeyStore
 from quorumvault.backup.key import verifier
 from quorumvault.backup.operations import disable
@@ -146,7 +146,7 @@ VAULT_FAILURES = {
     "the store fails": (set(VAULT_CALLS), lambda *_: {"state_file": QuotingStore()}),
     "we have a bug": (
         ONLINE,
-        lambda _, patch: patch.setattr(Transport, "_answer", raises(KeyError)),
+        lambda _, patch: patch.setattr(Transport, "_exchange", raises(KeyError)),
     ),
 }
 
@@ -412,15 +412,15 @@ async def test_the_tasks_of_a_vault_show_no_secret(served, monkeypatch, reported
     send = Transport._send
 
     async def fail_with_token(transport, endpoint, request, *more):
-        if request.token:
+        if request.path != "/v1/vault":
             raise KeyError
         return await send(transport, endpoint, request, *more)
 
     if part == "a request":
         monkeypatch.setattr(Transport, "_send", fail_with_token)
     else:
-        monkeypatch.setattr(registration, "opaque_registration_finish", raises(KeyError))
-    async with open_vault(served, kind=AsyncVault, token=TOKEN) as vault:
+        monkeypatch.setattr(runner, "core_stretch", raises(KeyError))
+    async with open_vault(served, kind=AsyncVault, token=TOKEN, hazmat_identity_ksf=False) as vault:
         with pytest.raises(KeyError):
             await vault.register(PASSWORD, KEY)
     seen, leaks = reported

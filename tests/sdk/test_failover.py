@@ -6,30 +6,18 @@ from dataclasses import replace
 
 import pytest
 
-from quorumvault import errors
-from quorumvault._protocol.effect import Answer
-from quorumvault._protocol.failover import GET_RECORD, ask_any, ask_seats, try_to_ask
+from quorumvault import Endpoint, errors
 from quorumvault.conformance.wire import problem
-from quorumvault_engines.api import RecordAnswer
-from tests.support.sdk import python_flows
+from quorumvault_engines._engines import CoreMemory
 from tests.support.sdk.client import Client
 from tests.support.sdk.recoveries import KEY, attempted_at, fail, registered, serve
 
 TOKEN = problem(401, "token")
 
-polls_directly = pytest.mark.only_python("no flow of the core can be called by itself")
-
 
 @pytest.fixture
 def phone():
     return Client(registered(), None, now=0.0, timeout_s=10)
-
-
-def poll(phone, **options):
-    """The nodes whose answers to a read count."""
-    flows = python_flows.PythonFlows(phone)
-    answers = flows.run(lambda session: ask_seats(session, GET_RECORD, RecordAnswer, **options))
-    return sorted(each.node for each in answers)
 
 
 # ---------------------------------------------------------------- any node
@@ -46,33 +34,17 @@ def test_a_wrong_password_is_reported_at_once_if_there_is_no_other_data_center(p
     assert phone.now < 0.1
 
 
-@polls_directly
 def test_a_call_that_distrusts_all_nodes_is_not_worth_repeating(phone):
-    def ask(session):
-        for endpoint in session.nodes.trusted():
-            session.nodes.distrust(endpoint)
-        return ask_any(session, GET_RECORD)
-
-    fail(errors.Tampered, python_flows.PythonFlows(phone).run, ask)
+    phone.pinned = False
+    serve(phone.vault, vault=lambda answer: answer().but(node=9))
+    fail(errors.Tampered, phone.status)
 
 
-@polls_directly
-def test_an_optional_request_goes_to_another_data_center(phone):
-    def ask_twice(session):
-        answer = yield from try_to_ask(session, GET_RECORD, besides=None)
-        first = session.check(answer, RecordAnswer)
-        second = yield from try_to_ask(session, GET_RECORD, besides=first)
-        return first.node, second.node
-
-    assert python_flows.PythonFlows(phone).run(ask_twice) == (1, 2)
-
-
-@polls_directly
-def test_an_optional_request_waits_for_a_slow_node_if_there_is_no_other(phone):
-    phone.nodes = (1,)
-    serve(phone.vault, record=lambda answer: replace(answer(), delay_s=2))
-    flows = python_flows.PythonFlows(phone)
-    assert flows.run(lambda session: try_to_ask(session, GET_RECORD, besides=None)).node == 1
+def test_an_optional_request_goes_to_another_data_center_and_waits_if_that_is_slow(phone, caplog):
+    phone.nodes = 1, 2
+    serve(phone.vault, {2}, record=lambda answer: replace(answer(), delay_s=2))
+    phone.delete()
+    assert ([each.node for each in phone.vault.calls], caplog.text) == ([1, 1, 2], "")
 
 
 def test_a_refusal_of_the_request_itself_is_believed_from_one_node(phone):
@@ -124,30 +96,58 @@ def test_without_signing_keys_one_refusal_ends_a_start(phone):
     fail(errors.Conflict, phone.register)
 
 
-@polls_directly
 def test_a_refused_token_needs_exactly_two_data_centers(phone):
-    serve(phone.vault, {1}, record=lambda _: TOKEN)
-    assert poll(phone, seats=3, confirmed_by=1) == [2, 3, 4]
-    serve(phone.vault, {1, 2}, record=lambda _: TOKEN)
-    fail(errors.Denied, lambda: poll(phone, seats=3, confirmed_by=5))
+    serve(phone.vault, {1}, start=lambda _: TOKEN)
+    assert phone.register().confirmed
+    serve(phone.vault, {1, 2}, start=lambda _: TOKEN)
+    fail(errors.Denied, phone.register)
 
 
-@polls_directly
-def test_only_a_poll_with_a_limit_of_rounds_accepts_fewer_data_centers(phone):
-    phone.nodes = (1,)
-    assert poll(phone, seats=3, rounds=1) == [1]
-    fail(errors.Refused, lambda: poll(phone, seats=3))
-
-
-@polls_directly
 def test_a_node_that_answers_at_two_addresses_counts_once(phone):
-    phone.leads_to = lambda node: 1 if node == 2 else node
-    assert poll(phone, seats=2) == [1, 3]
+    phone.pinned, phone.leads_to = False, lambda node: 1 if node == 2 else node
+    phone.endpoint = lambda node: Endpoint(f"https://node-{node}")
+    phone.register()
+    assert {each.node for each in phone.vault.calls if each.step == "start"} == {1, 3, 4}
 
 
-@polls_directly
-def test_a_seat_that_a_certificate_names_is_not_compared_with_the_tables(phone, monkeypatch):
-    monkeypatch.setattr(python_flows, "Answer", lambda *facts: Answer(*facts, seat=facts[1]))
-    phone.pinned = False
+@pytest.mark.parametrize("is_certified", [True, False])
+def test_only_a_seat_that_no_certificate_names_is_compared_with_the_tables(phone, is_certified):
+    phone.pinned, phone.certifies_seats = False, is_certified
     serve(phone.vault, {1}, vault=lambda answer: answer().but(nodes=answer().json()["nodes"][:1]))
-    assert poll(phone, seats=3) == [1, 2, 3]
+    if is_certified:
+        assert phone.register().confirmed
+    else:
+        assert "which node is in which" in str(fail(errors.Tampered, phone.register))
+
+
+# ---------------------------------------------------------------- later calls
+
+
+def test_a_node_that_was_silent_during_a_failed_call_is_asked_last_by_the_next_one(phone):
+    phone.memory, phone.has_keys = CoreMemory(), False
+
+    def interfere(call, answer):
+        if call.node == 4:
+            return problem(409, "stale")
+        return replace(answer(), delay_s=3600 if call.node == 1 else 0)
+
+    phone.vault.interfere = interfere
+    fail(errors.Conflict, phone.register)
+    serve(phone.vault)
+    phone.status()
+    assert phone.vault.calls[-1].node == 2
+
+
+def test_a_later_call_keeps_to_the_wait_that_a_node_has_asked_for(phone):
+    phone.memory, phone.nodes = CoreMemory(), (1,)
+    serve(phone.vault, record=lambda _: problem(429, "busy", retry_after=15))
+    fail(errors.Unavailable, phone.status)
+    serve(phone.vault)
+    phone.timeout_s = 60
+    phone.status()
+    assert (phone.now >= 15, len(phone.vault.calls)) == (True, 2)
+
+
+def test_a_malformed_answer_to_a_read_has_cost_no_guess(phone):
+    serve(phone.vault, record=lambda answer: answer().but(era="x"))
+    assert fail(errors.Tampered, phone.status).charged == "no"

@@ -178,7 +178,6 @@ def test_the_copies_with_a_renewed_token_are_plain(served):
     assert len(puts(served.vault)) - puts(served.vault).count("plain") == 3
 
 
-@pytest.mark.only_python("this runs the core, whose flows renew the token themselves")
 def test_the_copies_with_a_renewed_token_are_plain_in_the_core(vault, phone):
     refuse_first_puts(vault)
     assert RustCore(phone).register(b"right", KEY, "own").confirmed

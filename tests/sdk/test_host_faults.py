@@ -18,13 +18,17 @@ import threading
 import pytest
 
 from quorumvault import AsyncVault, errors
-from quorumvault._io import storage
-from quorumvault._protocol import attempt as _attempt
-from quorumvault._protocol import registration
+from quorumvault._io import runner, storage
 from quorumvault.conformance.other_device import OtherDevice
 from quorumvault.conformance.wire import Reply
 from tests.support.sampling import strides
-from tests.support.sdk.served_vault import KEY, lose_attempts, open_vault, skip_pauses
+from tests.support.sdk.served_vault import (
+    KEY,
+    lose_attempts,
+    open_vault,
+    set_storage_time,
+    skip_pauses,
+)
 from tests.support.waiting import wait_until
 
 HANGING_CALL_S = 0.5
@@ -94,14 +98,12 @@ class Device:
 def device(served, monkeypatch):
     made = Device()
     served.vault.interfere = made.interfere
-    for module, name in [
-        (_attempt, "opaque_login_finish"),
-        (registration, "opaque_registration_finish"),
-    ]:
-        real = getattr(module, name)
-        monkeypatch.setattr(
-            module, name, lambda *a, real=real, **k: made.effect("stretch", lambda: real(*a, **k))
-        )
+
+    def stretch(given):
+        """Stands for Argon2id. An empty input only tests the device."""
+        return given and made.effect("stretch", lambda: given)
+
+    monkeypatch.setattr(runner, "core_stretch", stretch)
     skip_pauses(monkeypatch)
     yield made
     made.go_on.set()
@@ -116,6 +118,7 @@ def give_key(vault, guesses_left):
 
 
 def client(served, device, **options):
+    options["hazmat_identity_ksf"] = False  # the device has its own stand-in
     return open_vault(served, kind=AsyncVault, state_file=device, token=device.token, **options)
 
 
@@ -127,7 +130,7 @@ async def interrupted(served, device, call, fault):
     how = fault and fault[1]
     with pytest.MonkeyPatch.context() as patch:
         if how in {"hang", "cancel"}:
-            patch.setattr(storage, "LEAST_TIME_S", HANGING_CALL_S)
+            set_storage_time(patch, HANGING_CALL_S)
         timeout_s = HANGING_CALL_S if how == "hang" else 60
         async with client(served, device, timeout_s=timeout_s) as phone:
             running = asyncio.ensure_future(
@@ -212,14 +215,14 @@ async def test_the_error_names_the_effect_that_hangs(
 WITHOUT_MEMORY = """
 import resource, sys
 from quorumvault import DeviceError, Vault
-from quorumvault._protocol import device as _device
+from quorumvault._io import runner
 
 vault = Vault.from_connection(sys.argv[1], "alice", state_file=sys.argv[2])
 vault.register("right")
 used = int(open("/proc/self/statm").read().split()[5]) * resource.getpagesize()
-check = _device.has_memory_for_argon2id
-for has_memory in (check, lambda: True):  # with the second, the memory goes after the check
-    _device.has_memory_for_argon2id = has_memory
+stretch = runner.core_stretch
+for each in (stretch, lambda given: given and stretch(given)):  # the second skips the check
+    runner.core_stretch = each
     resource.setrlimit(resource.RLIMIT_DATA, (used + (48 << 20), -1))
     try:
         vault.recover("right")
@@ -368,7 +371,7 @@ async def test_no_call_uses_a_store_while_an_abandoned_write_is_running(served, 
         running = asyncio.ensure_future(phone.recover("right"))
         await asyncio.to_thread(store.hangs.wait)
         with monkeypatch.context() as patch:
-            patch.setattr(storage, "LEAST_TIME_S", 0)
+            patch.setattr(storage, "UNLOCK_S", 0)
             running.cancel()
             await asyncio.wait([running])
         with pytest.raises(errors.StateFileError) as caught:

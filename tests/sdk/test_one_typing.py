@@ -195,7 +195,7 @@ def test_a_lapsed_proof_returns_the_key_on_a_full_disk(phone, monkeypatch, caplo
     fail_to_change(phone)
     guess(phone.vault, 3)
     phone.now += DAYS
-    monkeypatch.setattr(phone.store, "save", refuse)
+    monkeypatch.setattr(phone.store, "write", refuse)
     assert (phone.recover(), "still counted" in caplog.text) == (KEY, True)
 
 
@@ -575,7 +575,6 @@ def test_a_last_guess_gets_three_tries_if_no_answer_is_verified(phone):
     assert (attempted_at(phone.vault), phone.state.has_open_attempt) == ([1, 2, 3], True)
 
 
-@pytest.mark.only_python("the core requires the seat of each endpoint")
 def test_a_node_whose_seat_is_unknown_does_not_verify_a_wrong_password(phone):
     def list_only_the_first_node(answer):
         reply = answer()

@@ -4,38 +4,38 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
-import unicodedata
 from uuid import uuid4
 
 import pytest
 
 from quorumvault import Vault, errors
-from quorumvault._protocol.password import password_bytes
-from quorumvault._protocol.unicode_14 import UNASSIGNED
+from quorumvault._protocol.core import password_forms
 from quorumvault.admin import create, directory
 from quorumvault.conformance.vault import HonestVault
-from tests.support import ROOT
 from tests.support.sdk.client import Client
-from tests.support.sdk.python_flows import PythonFlows
+from tests.support.sdk.core_source import SOURCE
+from tests.support.sdk.password_digests import digests
+from tests.support.sdk.rust_core import PythonCore
 from tests.support.sdk.served_vault import KEY, open_vault
 
 NFC, NFD, HEART = "caf\u00e9", "cafe\u0301", "\U0001fa77"  # the heart is of Unicode 15
 
 
-def test_a_newer_runtime_gives_the_same_bytes(monkeypatch):
-    real = unicodedata.category
-    monkeypatch.setattr(unicodedata, "category", lambda c: "So" if c == HEART else real(c))
-    assert password_bytes(NFD + HEART) == (NFD + HEART).encode()
-
-
 def test_the_table_of_unicode_14_never_changes():
-    assert hashlib.sha256(UNASSIGNED.encode()).hexdigest().startswith("a623a2f1617ee0ef")
+    table = (SOURCE / "unicode-14.txt").read_bytes()
+    assert hashlib.sha256(table).hexdigest().startswith("a623a2f1617ee0ef")
 
 
-def test_the_rust_core_finds_the_same_ranges_in_the_tables_file():
-    words = (ROOT / "quorumvault/_protocol/unicode_14.py").read_text().split()
-    assert [word for word in words if ".." in word] == re.findall(r"\w+\.\.\w+", UNASSIGNED)
+@pytest.mark.parametrize(
+    ("stride", "expected"),
+    [
+        (61, "bd5bb5075d9a10c5b6eef43bd0c5dd34"),
+        pytest.param(1, "1d375ab394e693be681d9de2c1a10a67", marks=pytest.mark.gate),
+    ],
+)
+def test_every_code_point_has_the_forms_that_release_0_9_gave_it(stride, expected):
+    """The digests are those of that release's Python SDK. Keys depend on them."""
+    assert digests(password_forms, stride) == expected
 
 
 @pytest.mark.parametrize("registered", [NFC + HEART, NFD + HEART])
@@ -63,7 +63,7 @@ def test_the_connection_file_switches_off_only_the_nfd_guess(served, setting, ty
 
 def test_the_previous_vault_has_its_own_setting():
     old = HonestVault()
-    PythonFlows(Client(old, None)).register(NFD.encode(), KEY, "any")  # as 0.1.0 did
+    PythonCore(Client(old, None)).register(NFD.encode(), KEY, "any")  # as 0.1.0 did
     phone = Client(HonestVault(cluster_id=uuid4()), None, previous=old, nfd_guess=False)
     assert phone.recover(NFC) == KEY
     assert phone.recover(NFC) == KEY

@@ -35,10 +35,14 @@ ssl.SSLContext.wrap_bio = wrap_bio
 }
 IMPORT = """
 from quorumvault import Vault, errors
-from quorumvault._io.runner import FlowRunner
-async def give_up(*_):
-    return None
-FlowRunner._pause = give_up
+from quorumvault._io.runner import Runner
+import time
+skipped_s, wait = 0, Runner._wait
+async def skip_a_pause(runner, seconds):
+    global skipped_s
+    skipped_s += 0 if runner._running else seconds
+    await wait(runner, seconds if runner._running else 0)
+Runner._wait, Runner._now = skip_a_pause, lambda _: time.monotonic() + skipped_s
 """
 OPEN = """
 vault, impostor = (

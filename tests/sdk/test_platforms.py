@@ -69,29 +69,27 @@ for name in (
 
 KEEP_A_STATE_FILE = """
 from quorumvault._io.state_file import StateFile
-from quorumvault._protocol.state import Pins, State
-from quorumvault_engines.api import Bytes32
 
 path = Path(sys.argv[1]) / "alice.json"
 one, two = StateFile(path), StateFile(path)
-state = State(pins=Pins(record_id=Bytes32(bytes(32))))
+state = "the second"
 with one.locked():
-    one.save(State())
-    one.save(state)
+    one.write("the first")
+    one.write(state)
     try:
         with two.locked():
             raise AssertionError("locked twice")
     except quorumvault.StateFileError as error:
         assert "in use" in str(error)
 with two.locked():
-    assert two.load() == state
+    assert two.read() == state
 assert moves == [9, 9]  # MOVEFILE_REPLACE_EXISTING | MOVEFILE_WRITE_THROUGH
 assert {each.name for each in path.parent.iterdir()} == {"alice.json", "alice.json.lock"}
 
 path.unlink()
 path.mkdir()
 try:
-    one.save(state)
+    one.write(state)
 except quorumvault.StateFileError as error:
     assert "Access is denied" in str(error)
 """

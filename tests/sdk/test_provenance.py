@@ -1,4 +1,4 @@
-"""Both clients tell a node's new answer from a cache's old one and from a proxy's own page."""
+"""The client tells a node's new answer from a cache's old one and from a proxy's own page."""
 
 from __future__ import annotations
 
@@ -11,13 +11,11 @@ from aiohttp import web
 
 from node.api.operations import OPERATIONS
 from quorumvault import errors
-from quorumvault._io import transport
-from quorumvault._protocol.provenance import FIELDS_OF_NODES
 from quorumvault.conformance.vault import SEATS, HonestVault
 from quorumvault.conformance.wire import problem
 from quorumvault.events import EventReader
+from quorumvault_engines._engines import core_provenance
 from tests.support.sdk import client
-from tests.support.sdk.core_over_tls import CoreOverTls
 from tests.support.sdk.served_vault import KEY, Served, open_vault, skip_pauses
 
 pytestmark = pytest.mark.slow
@@ -80,20 +78,15 @@ def proxy(tmp_path):
     listeners.stop()
 
 
-@pytest.fixture(params=["python", "core"])
-def call(request, proxy, monkeypatch):
+@pytest.fixture
+def call(proxy, monkeypatch):
     """Makes a call on a new device of an account that has a key."""
     skip_pauses(monkeypatch)
-    monkeypatch.setattr(transport, "REFRESH_PAUSES_S", (0, 0, 0))
     client.Client(proxy.vault, None).register(PASSWORD.encode(), KEY)
 
     def on_new_device(name, *arguments, nodes=(1,)):
         proxy.vault.calls.clear()
-        with (
-            CoreOverTls(client.Client(proxy.vault, None, nodes, timeout_s=2), proxy)
-            if request.param == "core"
-            else open_vault(proxy, endpoints=[proxy.urls[each] for each in nodes])
-        ) as device:
+        with open_vault(proxy, endpoints=[proxy.urls[each] for each in nodes]) as device:
             return getattr(device, name)(*arguments)
 
     return on_new_device
@@ -216,4 +209,6 @@ def test_the_page_of_a_proxy_is_no_refusal_and_leaves_the_charge_open(proxy, cal
 def test_every_answer_of_the_api_has_a_field_by_which_it_is_recognised():
     for operation in OPERATIONS:
         fields = msgspec.structs.fields(operation.answer)
-        assert FIELDS_OF_NODES & {each.name for each in fields if each.required}, operation.path
+        body = msgspec.json.encode({each.name: 0 for each in fields if each.required})
+        _, is_foreign, _ = core_provenance("sent", "", 200, body.decode())
+        assert not is_foreign, operation.path

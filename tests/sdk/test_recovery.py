@@ -10,10 +10,9 @@ import pytest
 from quorumvault import errors
 from quorumvault.conformance.vault import HonestVault
 from quorumvault.conformance.wire import problem
-from quorumvault_engines import _engines
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.client import Client, Killed
-from tests.support.sdk.python_flows import PythonFlows
+from tests.support.sdk.recoveries import secrets_of
 
 KEY = b"K" * 32
 
@@ -242,16 +241,8 @@ def test_a_guess_that_never_arrived_is_not_sent_when_another_password_is_typed(v
     assert phone.recover(b"right") == KEY
 
 
-def test_no_secret_is_in_the_state_file_at_any_moment(vault, tmp_path, monkeypatch):
-    exported = []
-
-    def spy(*args, **options):
-        keys = _engines.opaque_login_finish(*args, **options)
-        exported.append(keys[0])
-        return keys
-
-    monkeypatch.setattr("quorumvault._protocol.attempt.opaque_login_finish", spy)
-    PythonFlows(Client(vault, None)).recover(b"right")  # every login has the same export key
+def test_no_secret_is_in_the_state_file_at_any_moment(vault, tmp_path):
+    exported = secrets_of(vault, b"right")
     for step in range(recover_effects(vault)):
         phone = Client(vault, tmp_path / f"{step}", kill_at=step)
         with pytest.raises(Killed):

@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from functools import partial
 
 import pytest
 from msgspec import UNSET, structs
 
 from quorumvault import errors
-from quorumvault._protocol import open_attempts, operations, saved_attempts
-from quorumvault._protocol.effect import Answer
-from quorumvault._protocol.password import Guess
-from quorumvault._protocol.session import Session
-from quorumvault._protocol.state import OpenAttempt, State
 from quorumvault.conformance.vault import SEATS, HonestVault
-from quorumvault.conformance.wire import ok, problem
-from quorumvault_engines._engines import opaque_login_start
-from quorumvault_engines.api import Binary, Ke1
-from tests.support.sdk import python_flows
+from quorumvault.conformance.wire import problem
+from quorumvault_engines._engines import CoreMemory
 from tests.support.sdk.client import Client
 from tests.support.sdk.effects import Fault
 from tests.support.sdk.recoveries import (
@@ -34,14 +27,6 @@ from tests.support.sdk.recoveries import (
 
 NFC, NFD = "caf\u00e9", "cafe\u0301"
 
-without_a_file = pytest.mark.only_python("the core always has a storage")
-
-
-@pytest.fixture(autouse=True)
-def new_process(monkeypatch):
-    monkeypatch.setattr(open_attempts, "_attempts", OrderedDict())
-    monkeypatch.setattr(open_attempts, "_used_up", deque())
-
 
 @pytest.fixture
 def phone():
@@ -54,22 +39,6 @@ def refuse(status, code, charged="no"):
 
 def says(**fields):
     return lambda answer: answer().but(**fields)
-
-
-def recover_in_python(phone, guess, **settings):
-    """The session after a recovery with these settings, and the key or the error."""
-
-    def call(session):
-        vars(session).update(settings)
-        sessions.append(session)
-        return operations.recover(session, guess)
-
-    sessions = []
-    try:
-        end = python_flows.PythonFlows(phone).run(call)
-    except errors.VaultError as error:
-        end = error
-    return sessions[0], end
 
 
 # ---------------------------------------------------------------- the proof
@@ -147,22 +116,13 @@ def test_a_damaged_proof_is_dropped_and_its_guess_is_not_reported_again(phone):
     assert not any(each.opened for each in phone.state.attempts)
 
 
-@pytest.mark.only_python("the core returns the id with the key")
-def test_the_session_knows_the_registration_of_a_saved_proof(phone):
-    save_a_proof(phone)
-    session, _ = recover_in_python(phone, Guess(b"right"))
-    assert session.registration_id == phone.vault.active.registration_id
-
-
-@pytest.mark.only_python("every endpoint of the core names its node and its seat")
 @pytest.mark.parametrize("named_by", ["the app", "the certificate", "the node"])
 @pytest.mark.parametrize("node", [1, 4])
-def test_only_a_login_at_a_proven_further_seat_confirms_a_registration(monkeypatch, node, named_by):
+def test_only_a_login_at_a_proven_further_seat_confirms_a_registration(node, named_by):
     phone = Client(HonestVault(down={4, 5}), None)
     phone.register()
     phone.vault.down, phone.nodes, phone.pinned = set(), (node,), named_by == "the app"
-    if named_by == "the certificate":
-        monkeypatch.setattr(python_flows, "Answer", lambda *facts: Answer(*facts, seat=node))
+    phone.certifies_seats = named_by == "the certificate"
     assert phone.recover() == KEY
     assert (phone.state.unconfirmed is None) == (node == 4 and named_by != "the node")
 
@@ -195,30 +155,15 @@ def test_an_exhausted_account_is_tried_again_while_other_devices_may_prove(phone
     assert attempted_at(phone.vault) == [1, 2] * tries
 
 
-@pytest.mark.only_python("the core remembers nothing between calls")
 @pytest.mark.parametrize(("refusal", "tries"), [((423, "exhausted"), 1), ((409, "superseded"), 8)])
 def test_a_process_that_has_used_the_last_guess_expects_none_back(phone, refusal, tries):
     guess(phone.vault, 9)
-    session, _ = recover_in_python(phone, Guess(b"typo"))
+    phone.memory, phone.timeout_s = CoreMemory(), 30
+    fail(errors.WrongPassword, phone.recover, b"typo")
     phone.vault.calls.clear()
     serve(phone.vault, attempt=refuse(*refusal))
-    recover_in_python(phone, Guess(b"right"), registration_id=session.registration_id)
+    fail(errors.VaultError, phone.recover)
     assert attempted_at(phone.vault) == [1, 2] * tries
-
-
-@without_a_file
-@pytest.mark.parametrize(
-    ("durable", "read_id", "known_id"),
-    [(True, b"r" * 32, b"a" * 32), (False, b"r" * 32, b"r" * 32), (False, None, b"a" * 32)],
-)
-def test_an_answer_does_not_rename_the_attempts_of_a_process(phone, durable, read_id, known_id):
-    def read(answer):
-        fields = answer().json() | {"registration_id": read_id}
-        return ok(**{name: value for name, value in fields.items() if value or name == "pending"})
-
-    serve(phone.vault, record=read, attempt=says(registration_id=b"a" * 32))
-    session, _ = recover_in_python(phone, Guess(b"typo"), durable=durable, registration_id=b"old")
-    assert session.registration_id == known_id
 
 
 def test_a_device_that_cannot_run_argon2id_sends_no_attempt(phone):
@@ -295,72 +240,92 @@ def test_a_damaged_attempt_blocks_no_password(phone):
     assert phone.recover() == KEY
 
 
-def attempt_of(password):
-    client_state, ke1 = opaque_login_start(password)
-    return OpenAttempt(Ke1(ke1), Binary(client_state), "yes")
+# ---------------------------------------------------------------- without a state file
 
 
-@without_a_file
-def test_a_call_takes_one_attempt_of_its_password_from_the_process_and_all_others(phone):
-    save_a_proof(phone)
-    signed, unsigned, other = phone.state.attempt, attempt_of(b"right"), attempt_of(b"other")
-    session = Session(tuple(map(phone.endpoint, SEATS)), State())
-    session.registration_id, session.date_s = b"former", signed.used_at
-    open_attempts.put(b"former", signed)
-    for each in (unsigned, other, again := attempt_of(b"right")):
-        open_attempts.put(b"present", each)
-    saved_attempts.take_from_process(session, Guess(b"right"), b"present")
-    assert (session.state.attempts, session.registration_id) == ((other, signed), b"present")
-    assert open_attempts.take(b"present") == [unsigned, again]
-    assert session.nodes.trusted() == [1, 2, 3, 4, 0]
+@pytest.fixture
+def new_client(phone):
+    """Makes clients of one process, which have no state file."""
+    process = CoreMemory()
+    return lambda **options: Client(
+        phone.vault, None, memory=process.for_connection(), is_volatile=True, **options
+    )
 
 
-@without_a_file
-def test_a_call_takes_only_the_newest_unsigned_attempt_of_its_password_from_the_process(phone):
-    session = Session(tuple(map(phone.endpoint, SEATS)), State())
-    older, newer = attempt_of(b"right"), attempt_of(b"right")
-    for each in (older, newer):
-        open_attempts.put(b"present", each)
-    saved_attempts.take_from_process(session, Guess(b"right"), b"present")
-    assert (session.state.attempts, open_attempts.take(b"present")) == ((newer,), [older])
+def ke1s(vault):
+    """The attempts that the vault has got since the last look."""
+    sent = [each.body["ke1"] for each in vault.calls if each.step == "attempt"]
+    vault.calls.clear()
+    return list(dict.fromkeys(sent))
 
 
-@without_a_file
-def test_a_call_without_a_state_file_sends_the_proof_of_its_process(phone):
-    save_a_proof(phone)
-    open_attempts.put(phone.vault.active.registration_id, phone.state.attempt)
-    phone.vault.calls.clear()
-    _, key = recover_in_python(Client(phone.vault, None), Guess(b"right"), durable=False)
-    assert (key, attempted_at(phone.vault)) == (KEY, [])
+def interrupt_two_calls(vault, new_client, outer_step):
+    """One call runs inside another. The inner one loses its attempt, the outer one this step."""
+
+    def run_another_call(answer):
+        serve(vault, attempt=lost)
+        fail(errors.Unavailable, new_client().recover)
+        serve(vault, **{outer_step: lost})
+        return None if outer_step == "attempt" else answer()
+
+    serve(vault, attempt=run_another_call)
+    fail(errors.Unavailable, new_client().recover)
+    serve(vault)
+    return ke1s(vault)
 
 
-def leave_a_lapsed_proof(phone, wrong_guesses):
-    """The process keeps a proof that the vault has accepted before these guesses."""
-    serve(phone.vault, start=lost)
-    fail(errors.Unavailable, phone.change_password, b"right", b"new")
+def test_a_call_takes_only_the_newest_attempt_of_its_password_from_the_process(phone, new_client):
+    newer, older = interrupt_two_calls(phone.vault, new_client, "attempt")
+    sent = interrupt_two_calls(phone.vault, new_client, "attempt")
+    assert sent == [newer, older]
+
+
+def test_a_call_prefers_the_proof_of_its_process_and_then_erases_all_attempts(phone, new_client):
+    earlier = interrupt_two_calls(phone.vault, new_client, "proof")
+    assert (new_client().recover(), ke1s(phone.vault)) == (KEY, [])
+    assert new_client().recover() == KEY
+    assert set(ke1s(phone.vault)).isdisjoint(earlier)
+
+
+def test_an_answer_does_not_rename_the_attempts_of_a_process(phone, new_client):
+    serve(phone.vault, attempt=says(registration_id=b"a" * 32))
+    fail(errors.Tampered, new_client().recover)
     serve(phone.vault)
-    guess(phone.vault, wrong_guesses)
-    open_attempts.put(phone.vault.active.registration_id, phone.state.attempt)
-    phone.vault.calls.clear()
-    return Client(phone.vault, None, date_offset_s=2 * 86_400)
+    assert (new_client().recover(), len(ke1s(phone.vault))) == (KEY, 1)
 
 
-@without_a_file
+def test_the_attempts_of_a_process_are_not_in_the_state_but_keep_it_from_removal(phone, new_client):
+    client = new_client()
+    serve(phone.vault, attempt=lost)
+    fail(errors.Unavailable, client.recover)
+    assert not client.state.has_open_attempt
+    fail(errors.Unfinished, client.remove_state)
+    client.remove_state(force=True)
+    serve(phone.vault)
+    assert (client.recover(), len(ke1s(phone.vault))) == (KEY, 2)
+
+
+def leave_a_lapsed_proof(vault, new_client, wrong_guesses):
+    """The process keeps a proof that the vault has accepted before these guesses."""
+    serve(vault, start=lost)
+    fail(errors.Unavailable, new_client().change_password, b"right", b"new")
+    serve(vault)
+    guess(vault, wrong_guesses)
+    vault.calls.clear()
+    return partial(new_client, date_offset_s=2 * 86_400)
+
+
 @pytest.mark.parametrize(("wrong_guesses", "counted"), [(6, 0), (7, 7)])
 def test_a_hurried_call_uses_a_lapsed_proof_instead_of_its_last_guesses(
-    phone, wrong_guesses, counted
+    phone, new_client, wrong_guesses, counted
 ):
-    later = leave_a_lapsed_proof(phone, wrong_guesses)
-    _, key = recover_in_python(later, Guess(b"right", has_short_limit=True), durable=False)
-    assert (key, len(phone.vault.record.attempts)) == (KEY, counted)
+    later = leave_a_lapsed_proof(phone.vault, new_client, wrong_guesses)
+    assert (later(timeout_s=9).recover(), len(phone.vault.record.attempts)) == (KEY, counted)
 
 
-@without_a_file
-def test_a_call_takes_one_newer_attempt_from_the_process_beside_a_lapsed_proof(phone):
-    later = leave_a_lapsed_proof(phone, 3)
-    for each in (attempt_of(b"right"), newer := attempt_of(b"right")):
-        open_attempts.put(phone.vault.active.registration_id, each)
-    recover_in_python(later, Guess(b"right"), durable=False)
-    assert [each.binary("ke1") for each in phone.vault.calls if each.step == "attempt"] == [
-        newer.ke1
-    ]
+def test_a_call_takes_the_newer_attempt_from_the_process_beside_a_lapsed_proof(phone, new_client):
+    later = leave_a_lapsed_proof(phone.vault, new_client, 3)
+    serve(phone.vault, attempt=lost)
+    fail(errors.Unavailable, later().recover)
+    serve(phone.vault)
+    assert (later().recover(), len(ke1s(phone.vault))) == (KEY, 1)

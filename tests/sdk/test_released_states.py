@@ -11,13 +11,13 @@ import json
 import pytest
 
 from quorumvault import errors
-from quorumvault._protocol.state import LAPSE_AFTER_S
-from quorumvault._protocol.state_format import decode_state, encode_state
+from quorumvault._internal import LAPSE_AFTER_S
 from quorumvault.conformance.vault import HonestVault
 from tests.support.releases import since
 from tests.support.sdk import released_states
 from tests.support.sdk.client import Client
 from tests.support.sdk.recoveries import attempted_at, guess
+from tests.support.sdk.state_format import decode_state, encode_state
 
 KEY = b"k" * 32
 

@@ -6,8 +6,8 @@ import pytest
 from msgspec import UNSET, structs
 
 from quorumvault import errors
-from quorumvault._io.state_file import StateFile
 from tests.support.sdk.served_vault import KEY, open_vault
+from tests.support.sdk.state_format import StateFile
 
 OTHER_KEY = b"o" * 32
 

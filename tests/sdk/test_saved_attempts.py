@@ -7,14 +7,14 @@ import json
 import pytest
 
 from quorumvault import errors
-from quorumvault._protocol import state
+from quorumvault._io.state_file import MAX_STATE_BYTES
 from quorumvault.cli.backup import errors as backup_errors
 from quorumvault.conformance.vault import HonestVault
 from quorumvault.conformance.wire import ok, problem
 from quorumvault_engines.api import decode
+from tests.support.sdk import state
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.effects import EffectError, Fault
-from tests.support.sdk.python_flows import PythonFlows
 
 KEY = b"k" * 32
 
@@ -193,7 +193,7 @@ def test_only_the_newest_attempts_are_kept_and_they_fit_into_a_state(phone):
         kill_at(phone, "attempt", lambda n=number: phone.recover(b"%d" % n), arrives=False)
         ke1s.append(phone.state.attempt.ke1)
     assert [each.ke1 for each in phone.state.attempts] == ke1s[2:]
-    assert phone.path.stat().st_size < state.MAX_STATE_BYTES / 4
+    assert phone.path.stat().st_size < MAX_STATE_BYTES / 4
 
 
 def test_earlier_attempts_add_no_field_that_an_earlier_release_refuses(phone):
@@ -246,7 +246,7 @@ def test_the_backup_command_does_not_call_a_key_lost_that_an_earlier_guess_may_r
     use_guesses(vault, 2)
     kill_at(phone, "attempt", phone.recover)
     with pytest.raises(errors.Exhausted) as caught:
-        PythonFlows(phone).recover(b"rigth")
+        phone.recover(b"rigth")
     assert "repeat the command with that password" in backup_errors.message(caught.value)
     assert backup_errors.facts(errors.OtherAccount("text"))["code"] == "vault-tampered"
 

@@ -3,13 +3,28 @@
 from __future__ import annotations
 
 import ssl
+from datetime import UTC, datetime
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import NameOID
 
 from cluster.transport.certificates import create_authority, node_uri
 from quorumvault import Endpoint, Vault, errors
 from quorumvault._io.transport import PinnedNode
 from quorumvault.conformance.vault import CLUSTER, SEATS
+
+
+def certificate_of(node, own_id, seat):
+    key = Ed25519PrivateKey.generate()
+    units = [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, f"seat {seat}")] if seat else []
+    name = x509.Name([*units, x509.NameAttribute(NameOID.COMMON_NAME, str(own_id))])
+    uri, now = x509.UniformResourceIdentifier(node_uri(CLUSTER, node)), datetime.now(UTC)
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now)
+    builder = builder.add_extension(x509.SubjectAlternativeName([uri]), critical=False)
+    return builder.sign(key, None).public_bytes(Encoding.DER)
 
 
 def open_vault(served, *, pinned=True):
@@ -48,14 +63,10 @@ def replace(served, old, *, seat):
 def test_only_the_pinned_node_or_a_successor_in_its_seat_is_accepted(
     pins, node, own_id, seat, accepted
 ):
-    units = [(("organizationalUnitName", f"seat {seat}"),)] if seat else []
-    certificate = {
-        "subject": (*units, (("commonName", str(own_id)),)),
-        "subjectAltName": (("URI", node_uri(CLUSTER, node)),),
-    }
+    certificate = certificate_of(node, own_id, seat)
     pin = PinnedNode(Endpoint("https://a.test", *pins), CLUSTER)
     if accepted:
-        assert pin.check(certificate).seat == seat
+        assert pin.check(certificate).node == node
     else:
         with pytest.raises(ssl.SSLCertVerificationError):
             pin.check(certificate)
@@ -73,7 +84,7 @@ def test_two_nodes_of_one_seat_never_count_as_two_data_centers(served):
     replace(served, 3, seat=2)
     with (
         open_vault(served, pinned=False) as vault,
-        pytest.raises(errors.Tampered, match="contradicts its certificate"),
+        pytest.raises(errors.Tampered, match="another seat than its certificate"),
     ):
         vault.register("first")
     assert served.vault.record is None

@@ -7,7 +7,7 @@ from quorumvault.cli.backup import errors
 from quorumvault.conformance.vault import HonestVault
 from quorumvault.conformance.wire import problem
 from tests.support.sdk.client import Client
-from tests.support.sdk.python_flows import PythonFlows
+from tests.support.sdk.rust_core import PythonCore
 
 KEY = b"k" * 32
 
@@ -43,7 +43,7 @@ def test_one_node_with_a_wrong_clock_is_not_believed(phone):
 
 def test_the_second_unicode_form_resumes_without_another_guess_for_the_first(phone):
     vault = phone.vault
-    PythonFlows(phone).register("cafe\u0301".encode(), KEY, "any")  # as 0.1.0 did
+    PythonCore(phone).register("cafe\u0301".encode(), KEY, "any")  # as 0.1.0 did
     refuse(phone, lambda call: call.step == "attempt" and len(vault.evaluated) == 2)
     with pytest.raises(SignInRequired, match="only the other form") as raised:
         phone.recover("caf\u00e9")

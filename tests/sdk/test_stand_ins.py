@@ -21,7 +21,6 @@ from quorumvault.conformance.vault import SEATS, HonestVault
 from quorumvault_engines._engines import ed25519_public_key, threshold_combine
 from tests.support.engines.sodium_client import add
 from tests.support.sdk.client import Client
-from tests.support.sdk.core_over_tls import CoreOverTls
 from tests.support.sdk.served_vault import KEY, open_vault, skip_pauses
 from tests.support.sdk.two_seats import (
     GENERATOR,
@@ -55,16 +54,16 @@ def listeners(tmp_path_factory):
 
 
 class Trial:
-    """Registrations of one kind of client at the stand-ins.
+    """Registrations at the stand-ins.
 
     Attributes:
         certified: the seat in each node's certificate, or None.
-        bare_urls: the Python SDK gets no node and seat with a URL. The core always needs them.
+        bare_urls: the client gets no node and seat with a URL.
 
     """
 
-    def __init__(self, listeners: Listeners, client: str) -> None:
-        self.listeners, self.client, self.bare_urls = listeners, client, False
+    def __init__(self, listeners: Listeners) -> None:
+        self.listeners, self.bare_urls = listeners, False
         self.certify({seat: seat for seat in SEATS})
 
     def certify(self, seats: dict[int, int | None]) -> None:
@@ -86,10 +85,6 @@ class Trial:
         return stand_ins, None
 
     def _call(self, phone: Client) -> None:
-        if self.client == "core":
-            with CoreOverTls(phone, self.listeners) as core:
-                core.register(PASSWORD, KEY, "any")
-            return
         urls = self.listeners.urls
         with open_vault(
             self.listeners,
@@ -115,9 +110,9 @@ class Trial:
 
 
 @pytest.fixture
-def trial(listeners, each_client, monkeypatch):
+def trial(listeners, monkeypatch):
     skip_pauses(monkeypatch)
-    return Trial(listeners, each_client)
+    return Trial(listeners)
 
 
 # ---------------------------------------------------------------- registrations that succeed

@@ -453,15 +453,13 @@ def test_no_open_attempt_stays_in_the_state_file_when_the_old_record_is_kept(bot
     assert not device.state.has_open_attempt
 
 
-def deletions(vault, *, knows_reason=True):
+def deletions(vault):
     """The reasons of the deletions that the vault performs from now on."""
     reasons = []
 
     def interfere(call, answer):
         if call.step == "delete":
             reason = call.path.partition("&reason=")[2]
-            if reason and not knows_reason:
-                return problem(400, "malformed")
             reasons.append(reason)
         return answer()
 
@@ -470,17 +468,11 @@ def deletions(vault, *, knows_reason=True):
 
 
 @pytest.mark.parametrize(
-    ("call", "knows_reason", "reason"),
-    [
-        ("recover", True, "moved"),
-        ("register", True, "moved"),
-        ("recover", False, ""),
-        ("delete", True, ""),
-    ],
+    ("call", "reason"), [("recover", "moved"), ("register", "moved"), ("delete", "")]
 )
-def test_the_old_vault_is_told_of_a_move_if_its_nodes_know_the_reason(call, knows_reason, reason):
+def test_the_old_vault_is_told_of_a_move(call, reason):
     vaults = Vaults()
-    reasons = deletions(vaults.old, knows_reason=knows_reason)
+    reasons = deletions(vaults.old)
     getattr(vaults.phone, call)()
     assert (reasons, vaults.old.active) == ([reason], None)
 

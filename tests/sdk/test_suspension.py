@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import threading
 import time
 
 import pytest
 
-from quorumvault import Unavailable
-from quorumvault._io import runner, storage
+from quorumvault import AsyncVault, Unavailable
+from quorumvault._io.runner import Runner
 from quorumvault._io.state_file import StateFile
 from tests.support.sdk.rust_core import RustCore
+from tests.support.sdk.served_vault import open_vault
 from tests.support.sdk.story import KEY, RIGHT, Story
 
 
@@ -49,23 +49,25 @@ def test_the_core_reports_a_timeout_whenever_it_is_suspended():
             break
 
 
-@pytest.fixture
-def suspend(monkeypatch):
-    """Blocks the event loop until all time limits of the test are over."""
-    for module in (runner, storage):
-        monkeypatch.setattr(module, "SUSPENDED_S", 0.05)
-    monkeypatch.setattr(storage, "LEAST_TIME_S", 0.5)
-    return lambda: asyncio.get_running_loop().call_soon(time.sleep, 0.6)
+async def test_python_lets_a_storage_finish_that_was_slow_only_during_a_suspension(
+    served, monkeypatch
+):
+    """The timer of the first read fires an hour late, and before that read has ended."""
+    awake, skipped_s, read = threading.Event(), [], StateFile.read
+    wait = Runner._wait
 
+    async def suspend_once(runner, seconds):
+        if skipped_s:
+            awake.set()
+        else:
+            skipped_s.append(3600)
+            seconds = 0
+        await wait(runner, seconds)
 
-async def test_python_does_not_blame_argon2id(suspend):
-    suspend()
-    with pytest.raises(Unavailable, match=r"^the time ran out"):
-        await runner._in_time(asyncio.Event().wait(), time.monotonic() + 0.1, "Argon2id")
-
-
-async def test_python_gives_the_storage_its_time_again(suspend, tmp_path):
-    awake, loop = threading.Event(), asyncio.get_running_loop()
-    suspend()
-    loop.call_soon(loop.call_later, 0.02, awake.set)
-    assert await storage.Storage(StateFile(tmp_path / "state"), time.monotonic())._run(awake.wait)
+    monkeypatch.setattr(StateFile, "read", lambda file: awake.wait() and read(file))
+    monkeypatch.setattr(Runner, "_wait", suspend_once)
+    monkeypatch.setattr(Runner, "_now", lambda _: time.monotonic() + sum(skipped_s))
+    async with open_vault(served, kind=AsyncVault, state_file=served.folder / "state") as vault:
+        with pytest.raises(Unavailable) as caught:
+            await vault.status()
+    assert caught.value.reason == "timeout"

@@ -34,7 +34,7 @@ async def test_each_device_gets_the_key_with_one_attempt_and_one_proof(
     monkeypatch.setattr(Transport, "send", recording)
     assert await asyncio.gather(*(call(n, AsyncVault.recover) for n in range(12))) == [key] * 12
     print(f"\n{len(requests)} requests")  # noqa: T201
-    assert len({each.body for each in requests if each.path == "/v1/attempts"}) == 12
+    assert len({each.body for each in requests if each.path.split("?")[0] == "/v1/attempts"}) == 12
     assert len({each.body for each in requests if each.path.endswith("/proof")}) == 12
 
 

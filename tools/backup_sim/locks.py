@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
-from msgspec import structs
-
 from quorumvault import AlreadyRegistered, NotRegistered, RecordStatus, Registered, Vault
 from quorumvault._io.state_file import StateFile
 from quorumvault.backup import AlreadyEnabled, NoBackup, WrongKey
-from quorumvault_engines.api import Bytes32
+from quorumvault_engines.encoding import b64u_encode
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -150,8 +149,8 @@ class AccountVault(Vault):
         if if_absent and record.registration_id is not None:
             raise AlreadyRegistered(record.registration_id, if_absent=True)
         record.key, record.registration_id = backup_key or os.urandom(32), os.urandom(32)
-        registered = Bytes32(record.registration_id)
-        self._state.save(structs.replace(self._state.load(), registered=registered))
+        registered = b64u_encode(record.registration_id)
+        self._state.write(json.dumps({"format": 1, "registered": registered}))
         return Registered(record.registration_id, record.key, confirmed=True, doubts=())
 
     def resume_registration(self) -> Registered | None:
@@ -173,6 +172,7 @@ class AccountVault(Vault):
         """What the vault has."""
         del timeout_s
         active = self._record.registration_id
+        registered = json.loads(self._state.read() or "{}").get("registered")
         return RecordStatus(
             state="none" if active is None else "active",
             registration_id=active,
@@ -181,7 +181,7 @@ class AccountVault(Vault):
             guesses_remaining=None if active is None else 10,
             limit=10,
             receipt=cast("Any", None),
-            mine=active is not None and self._state.load().registered == active,
+            mine=active is not None and registered == b64u_encode(active),
         )
 
     def delete(self, *, only: bytes | None = None) -> None:

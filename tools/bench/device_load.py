@@ -10,7 +10,7 @@ less. With `--proxied` too, every TCP handshake ends at once, as it does behind 
 
 import asyncio
 import gc
-import importlib.util
+import importlib
 import itertools
 import json
 import logging
@@ -37,8 +37,8 @@ IS_CROWD = "--crowd" in sys.argv
 FURTHER_S = 0 if "--proxied" in sys.argv else 0.02
 """For a device of a crowd, each node is this much further away than the one before."""
 HANDSHAKES_S: ContextVar[dict[int | None, float]] = ContextVar("by the port of each node")
-USED_BEFORE: dict[object, int] = {}
-"""By the task of a call: the guesses that had been used before its own."""
+USED_BEFORE: ContextVar[list[int]] = ContextVar("used_before")
+"""For the running call: the guesses that had been used before its own."""
 
 
 def offer_only_the_tls_group() -> None:
@@ -84,20 +84,21 @@ def prepare_crowd() -> None:
             return asyncio.wrap_future(without_a_thread(work, self.name))
 
     transport.tls_context, storage.Worker = shared_context, WithoutWorker
-    proof = importlib.import_module("quorumvault._protocol.proof")
-    watch_guesses(proof, "prove", lambda right: right.answer.value)
+    watch_guesses(transport.Transport)
 
 
-def watch_guesses(owner: object, name: str, answer_in: Callable[[Any], Any]) -> None:
-    """Fill USED_BEFORE in the SDK's step whose second argument has the answer that it will sign."""
-    step = getattr(owner, name)
+def watch_guesses(transport: Any) -> None:
+    """Fill USED_BEFORE from the answers to attempts."""
+    send = transport.send
 
-    def watched(first: object, second: object) -> object:
-        answer = answer_in(second)
-        USED_BEFORE[asyncio.current_task()] = answer.limit - answer.guesses_remaining - 1
-        return step(first, second)
+    async def watched(self: object, endpoint: int, request: Any, *others: object) -> object:
+        reply = await send(self, endpoint, request, *others)
+        if request.path.partition("?")[0] == "/v1/attempts" and getattr(reply, "status", 0) == 200:
+            answer = json.loads(reply.body)
+            USED_BEFORE.get().append(answer["limit"] - answer["guesses_remaining"] - 1)
+        return reply
 
-    setattr(owner, name, watched)
+    transport.send = watched
 
 
 class DistantLoop(asyncio.SelectorEventLoop):
@@ -166,6 +167,7 @@ class Devices:
     async def _one_call(self) -> bool:
         """Returns whether the call succeeded."""
         self.started += 1
+        USED_BEFORE.set([])
         began = time.monotonic()
         try:
             async with self._new_device() as vault:
@@ -178,7 +180,7 @@ class Devices:
             return False
         self.ended_s.append(time.monotonic() - self._began)
         self.waits_s.append(time.monotonic() - began)
-        self.guesses_given_back += USED_BEFORE.pop(asyncio.current_task(), 0)
+        self.guesses_given_back += max(USED_BEFORE.get(), default=0)
         return True
 
     async def in_turn(self, at_once: int) -> None:

@@ -8,6 +8,7 @@ use crate::effect::{Input, Step};
 use crate::error::{ErrorKind, Result};
 use crate::flows;
 use crate::host::{Host, Millis};
+use crate::memory::Memory;
 use crate::task::{Outcome, Task};
 
 /// Later than any real clock, and early enough that no sum of times overflows.
@@ -20,20 +21,23 @@ pub struct Call {
     host: Host,
     /// None after the end.
     flow: Option<Flow>,
-    /// The host's clock at the first step.
-    began_ms: Option<f64>,
 }
 
 impl Call {
     /// Prepares a call. Nothing happens before the first step, which also reports bad arguments.
     #[must_use]
     pub fn new(task: Task) -> Self {
+        Self::remembering(task, Memory::default())
+    }
+
+    /// Prepares a call that uses what earlier calls have left in `memory`, and adds to it.
+    #[must_use]
+    pub fn remembering(task: Task, memory: Memory) -> Self {
         let host = Host::default();
         host.mailbox().deadline = END_OF_TIME;
         Self {
-            flow: Some(Box::pin(flows::run(host.clone(), task))),
+            flow: Some(Box::pin(flows::run(host.clone(), task, memory))),
             host,
-            began_ms: None,
         }
     }
 
@@ -57,8 +61,8 @@ impl Call {
     }
 
     fn receive(&mut self, input: Input) {
-        let elapsed = input.now_ms - *self.began_ms.get_or_insert(input.now_ms);
         let mut mailbox = self.host.mailbox();
+        let elapsed = input.now_ms - *mailbox.began_ms.get_or_insert(input.now_ms);
         mailbox.now = (elapsed as Millis).clamp(mailbox.now, END_OF_TIME);
         mailbox.date_ms = mailbox
             .date_ms

@@ -20,15 +20,15 @@ const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 const ORGANIZATIONAL_UNIT: &[u8] = &[0x55, 0x04, 0x0B];
 const SUBJECT_ALTERNATIVE_NAME: &[u8] = &[0x55, 0x1D, 0x11];
 
-/// The node that is expected at a URL.
+/// The node that is expected at a URL. What the app has not named may be anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// Its vault.
-    pub cluster_id: ClusterId,
+    pub cluster_id: Option<ClusterId>,
     /// Its id.
-    pub node: u64,
+    pub node: Option<u64>,
     /// Its data center.
-    pub seat: u64,
+    pub seat: Option<u64>,
 }
 
 /// The argument of [`check_certificate`].
@@ -50,8 +50,11 @@ pub fn check_certificate(check: CertificateCheck) -> Result<()> {
 }
 
 /// The node that a certificate names.
-pub(crate) struct Holder {
-    cluster_id: ClusterId,
+#[derive(Clone, Copy)]
+pub struct Holder {
+    /// Its vault.
+    pub cluster_id: ClusterId,
+    /// The id that it shows to clients.
     pub node: u64,
     /// None in a certificate that was issued without it.
     pub seat: Option<u64>,
@@ -60,20 +63,35 @@ pub(crate) struct Holder {
 }
 
 impl Peer {
-    pub(crate) fn accept(&self, certificate: &[u8]) -> Result<Holder> {
+    /// Works like [`check_certificate`], and returns the node that the certificate names.
+    ///
+    /// # Errors
+    ///
+    /// As [`check_certificate`].
+    pub fn accept(&self, certificate: &[u8]) -> Result<Holder> {
         let Some(holder) = holder_of(certificate) else {
             return Err(ErrorKind::Tampered.error("the certificate does not name a vault node"));
         };
-        let is_same = self.node == holder.node || self.node == holder.own_id;
-        // Ids only rise, so a client that was given the new id refuses the key of the old node.
-        let is_later = holder.seat == Some(self.seat) && holder.own_id > self.node;
-        if holder.cluster_id == self.cluster_id && (is_same || is_later) {
+        let is_in_seat = holder.seat.is_some() && holder.seat == self.seat;
+        let fits = match self.node {
+            // Ids only rise, so a client that was given the new id refuses the key of the old node.
+            Some(node) => {
+                node == holder.node || node == holder.own_id || (is_in_seat && holder.own_id > node)
+            }
+            None => is_in_seat || holder.seat.is_none() || self.seat.is_none(),
+        };
+        if fits && [None, Some(holder.cluster_id)].contains(&self.cluster_id) {
             return Ok(holder);
         }
+        let or_any = |name: Option<String>| name.unwrap_or_else(|| "any".into());
+        let later = |seat| format!(", or a later node of seat {seat}");
         Err(ErrorKind::Tampered.error(format!(
-            "the certificate names node {} of vault {}, but expected is node {} of vault {}, \
-             or a later node of seat {}",
-            holder.node, holder.cluster_id, self.node, self.cluster_id, self.seat
+            "the certificate names node {} of vault {}, but expected is node {} of vault {}{}",
+            holder.node,
+            holder.cluster_id,
+            or_any(self.node.map(|node| node.to_string())),
+            or_any(self.cluster_id.map(|id| id.to_string())),
+            self.seat.map(later).unwrap_or_default()
         )))
     }
 }

@@ -31,8 +31,8 @@ pub struct Connection {
 /// How to reach and recognise one vault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vault {
-    /// Its id.
-    pub cluster_id: ClusterId,
+    /// Its id. By default, the first one that is proven is pinned.
+    pub cluster_id: Option<ClusterId>,
     /// Its nodes. A registration needs three data centers.
     pub endpoints: Vec<Endpoint>,
     /// The only certificate authorities to trust; none if the platform checks the certificates.
@@ -52,10 +52,10 @@ pub struct Vault {
 pub struct Endpoint {
     /// The URL, without `/v1`.
     pub url: String,
-    /// The node's id.
-    pub node: u64,
-    /// Its data center.
-    pub seat: u64,
+    /// The node's id. By default, its certificate tells it.
+    pub node: Option<u64>,
+    /// Its data center. By default, the node is asked for it.
+    pub seat: Option<u64>,
 }
 
 impl Connection {
@@ -64,7 +64,7 @@ impl Connection {
         if self.previous.is_some() && self.retired.is_some() {
             return Err("it has both `previous` and `retired`; leave out one".into());
         }
-        if self.previous_id() == Some(self.current.cluster_id) {
+        if self.previous_id().is_some() && self.previous_id() == self.current.cluster_id {
             return Err("it names one vault twice; correct it".into());
         }
         self.current.check()?;
@@ -92,12 +92,22 @@ impl Connection {
 
     /// The id of the previous or the retired vault.
     pub(crate) fn previous_id(&self) -> Option<ClusterId> {
-        let previous = self.previous.as_ref().map(|vault| vault.cluster_id);
+        let previous = self.previous.as_ref().and_then(|vault| vault.cluster_id);
         previous.or(self.retired)
     }
 }
 
 impl Vault {
+    /// Fails unless the app has named the vault, and the node and the seat of every endpoint.
+    pub(crate) fn require_names(&self) -> Result<(), &'static str> {
+        self.cluster_id.ok_or("missing field `cluster_id`")?;
+        for endpoint in &self.endpoints {
+            endpoint.node.ok_or("missing field `node`")?;
+            endpoint.seat.ok_or("missing field `seat`")?;
+        }
+        Ok(())
+    }
+
     fn check(&mut self) -> Result<(), String> {
         if !(1..=MAX_ENDPOINTS).contains(&self.endpoints.len()) {
             return Err(format!("a vault needs 1 to {MAX_ENDPOINTS} endpoints"));
@@ -107,6 +117,9 @@ impl Vault {
             signed_share::check_keys(&keys).map_err(|error| error.to_string())?;
         }
         let authority = self.ca_pem.as_deref();
+        if authority.is_none() {
+            self.require_names()?; // a public certificate names no node
+        }
         if authority.is_some_and(|pem| !pem.contains("-----BEGIN CERTIFICATE-----")) {
             return Err("the authority has no certificate in PEM".into());
         }

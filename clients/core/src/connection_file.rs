@@ -178,6 +178,7 @@ impl ConnectionSource {
             return Err("it names two vaults or more; give the file of one of them".into());
         }
         let mut vault: Vault = parse(text)?;
+        vault.require_names()?;
         warnings.extend(pin_names::warnings(parse(text)?));
         vault.nfd_guess.get_or_insert(true);
         if self.platform_trust {

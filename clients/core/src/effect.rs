@@ -61,6 +61,7 @@ pub enum VaultRole {
 /// Something that only the host can do.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
+#[expect(clippy::large_enum_variant, reason = "most effects are requests")]
 pub enum Effect {
     /// Take the lock of the state without waiting, and read it. Keep the lock until the call ends.
     Load,
@@ -101,6 +102,8 @@ pub enum Effect {
 pub struct HttpRequest {
     /// The request goes to this vault, so the host must trust this vault's certificate authority.
     pub vault: VaultRole,
+    /// The position of the node among that vault's endpoints.
+    pub endpoint: usize,
     /// The method.
     pub method: &'static str,
     /// The whole URL.
@@ -167,6 +170,9 @@ pub enum EffectResult {
     Token {
         /// The token, with or without `Bearer`.
         token: SecretText,
+        /// The app has no other token, so a request that a node refuses is not repeated.
+        #[serde(default)]
+        is_fixed: bool,
     },
     /// The result of [`stretch`](crate::stretch).
     Stretched {
@@ -186,6 +192,9 @@ pub enum EffectResult {
         request_id: Option<String>,
         /// The DER of the node's certificate, if the vault has its own authority.
         certificate: Option<Secret>,
+        /// Whether the platform may have sent the request before, without the host's knowledge.
+        /// If the host does not say, a refusal is believed, but its attempt stays in the state.
+        may_be_repeated: Option<bool>,
     },
     /// No complete HTTP response came.
     NoAnswer {
@@ -193,6 +202,8 @@ pub enum EffectResult {
         cause: NoAnswerCause,
         /// The platform's description, without secrets.
         detail: Option<String>,
+        /// The host's own words for the cause and the detail together.
+        description: Option<String>,
     },
     /// The storage, the app's token function or Argon2id failed.
     Failed {

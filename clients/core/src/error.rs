@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::panic::{catch_unwind, AssertUnwindSafe};
 
 use quorumvault_protocol::group::Malformed;
 use quorumvault_protocol::opaque_client::ClientError;
@@ -159,6 +160,9 @@ pub enum ErrorKind {
     /// The state has an interrupted registration: resume or abandon it first. An interrupted
     /// attempt also prevents the removal of the state.
     Unfinished,
+    /// No guess was made, because few remain, and the call has a short time limit and a volatile
+    /// state.
+    LastGuesses,
     /// The token is malformed, expired, for another vault, or lacks the scope.
     Denied,
     /// The user must sign in again; a refreshed token of the same sign-in is refused too.
@@ -216,6 +220,7 @@ impl ErrorKind {
             node: None,
             other_account: false,
             obstacle: None,
+            earlier_guess: false,
         }))
     }
 }
@@ -259,6 +264,9 @@ pub struct ErrorDetails {
     /// With [`ErrorKind::Unavailable`]: what keeps the device from most nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<Obstacle>,
+    /// No guess remains, but this device has an unfinished one that may still return the key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub earlier_guess: bool,
 }
 
 impl fmt::Display for Error {
@@ -305,6 +313,17 @@ impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
         ErrorKind::Internal.error(error.to_string())
     }
+}
+
+/// Runs work for a host, and turns a panic into an error. The host must not use again what the
+/// work may have left half changed.
+///
+/// # Errors
+///
+/// Those of the work, or [`ErrorKind::Internal`] without the panic's text, which may quote a secret.
+pub fn guarded<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let bug = "the library has a bug: please report how to repeat this error";
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(ErrorKind::Internal.error(bug)))
 }
 
 /// Shortens a text from outside, and replaces what could break or reorder a line of a log.

@@ -22,6 +22,8 @@ pub(crate) const SUSPENDED_MS: Millis = 1_000;
 pub(crate) struct Mailbox {
     pub now: Millis,
     pub deadline: Millis,
+    /// The host's clock at the first step.
+    pub began_ms: Option<f64>,
     /// The Unix time at the start of the call, by the device's clock.
     pub date_ms: Option<u64>,
     /// What the host has not been told yet.
@@ -75,6 +77,11 @@ impl Host {
 
     pub fn now(&self) -> Millis {
         self.mailbox().now
+    }
+
+    /// The time on the host's clock, which later calls share, for a time of this call.
+    pub fn on_clock(&self, time: Millis) -> f64 {
+        self.mailbox().began_ms.unwrap_or(0.0) + time as f64
     }
 
     /// The Unix time at the start of the call, or 0 if the host does not tell it.

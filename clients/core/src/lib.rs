@@ -1,4 +1,4 @@
-//! The client of Quorumvault without I/O, for phones and browsers.
+//! The client of Quorumvault without I/O, for all four SDKs.
 //!
 //! A host reads the [`Connection`] once, and makes a [`Call`] for each [`Task`]. It performs the
 //! [`Effect`]s that [`Call::step`] asks for, until a step has an [`Outcome`] or an [`Error`]. All
@@ -10,6 +10,8 @@
 pub mod digits;
 pub mod file_encryption;
 pub mod passkey;
+pub mod provenance;
+pub mod saved;
 
 mod account_name;
 mod bytes;
@@ -25,13 +27,13 @@ mod flows;
 mod host;
 mod json;
 mod key;
+mod memory;
 mod nodes;
 mod pace;
 mod password;
 mod password_check;
 mod phase;
 mod pin_names;
-mod provenance;
 mod refusal;
 mod session;
 mod state;
@@ -44,7 +46,7 @@ mod wire;
 
 pub use bytes::{Bytes, ClusterId, Id, Secret, SecretText};
 pub use call::Call;
-pub use certificate::{check_certificate, CertificateCheck, Peer};
+pub use certificate::{check_certificate, CertificateCheck, Holder, Peer};
 pub use connection::{Connection, Endpoint, Vault};
 pub use connection_file::{read_connection, ConnectionReading, ConnectionSource};
 pub use crypto::stretch;
@@ -53,10 +55,14 @@ pub use effect::{
     Step, StorageFailure, VaultRole,
 };
 pub use error::{
-    Charged, Error, ErrorDetails, ErrorKind, Obstacle, PasskeyReason, Result, StateReason,
+    guarded, Charged, Error, ErrorDetails, ErrorKind, Obstacle, PasskeyReason, Result, StateReason,
     UnavailableReason,
 };
 pub use json::from_json;
 pub use key::Key;
-pub use task::{MoveStatus, Operation, Outcome, Recovered, Registered, Replace, Status, Task};
+pub use memory::Memory;
+pub use password::Password;
+pub use task::{
+    MoveStatus, Operation, Outcome, Recovered, Registered, Replace, Status, Task, Typed,
+};
 pub use wire::{Receipt, RecordState};

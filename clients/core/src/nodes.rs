@@ -5,6 +5,7 @@
 
 use std::ops::{Index, IndexMut};
 
+use crate::bytes::ClusterId;
 use crate::connection::Endpoint;
 use crate::effect::NoAnswerCause;
 use crate::error::Obstacle;
@@ -26,15 +27,18 @@ const QUICK_FAILURE_MS: Millis = 3_000;
 pub(crate) enum Standing {
     /// The endpoint has answered a request, or completed a handshake.
     Answered,
-    /// The endpoint has connected too late to win a race.
+    /// The endpoint has connected too late to win a race, or has failed in an earlier call.
     Connected,
     Untried,
     Failed,
 }
 
 /// An endpoint, and how it has behaved during this call.
+#[derive(Clone)]
 pub(crate) struct Node {
     pub endpoint: Endpoint,
+    /// The data center that the app or the node's own description has named.
+    pub seat: Option<u64>,
     /// The node's answer to `GET /v1/vault`.
     pub info: Option<VaultAnswer>,
     /// The id of the node that has answered here last.
@@ -64,14 +68,14 @@ pub(crate) struct Node {
 
 impl Node {
     /// The id of the node that last answered here. Before any answer, it is the pinned id.
-    pub fn id(&self) -> u64 {
-        self.answered_as.unwrap_or(self.endpoint.node)
+    pub fn id(&self) -> Option<u64> {
+        self.answered_as.or(self.endpoint.node)
     }
 
     /// Whether this node is known to be in the data center that an answer came from.
     fn is_of_seat(&self, (node, seat): NodeAndSeat) -> bool {
-        let seats = [Some(self.endpoint.seat), self.certified_seat];
-        self.id() == node || (seat.is_some() && seats.contains(&seat))
+        let seats = [self.seat, self.certified_seat];
+        self.id() == Some(node) || (seat.is_some() && seats.contains(&seat))
     }
 
     /// The node's name in messages.
@@ -87,8 +91,10 @@ impl Node {
 #[derive(Clone, Copy)]
 pub(crate) struct Source {
     pub endpoint: usize,
+    pub cluster_id: ClusterId,
     pub node: u64,
-    pub seat: u64,
+    /// None if neither the app, nor a certificate, nor a node's description has named it.
+    pub seat: Option<u64>,
     /// The node's certificate names the seat, so no other node has to confirm it.
     pub certified: bool,
 }
@@ -98,16 +104,18 @@ pub(crate) type NodeAndSeat = (u64, Option<u64>);
 
 impl Source {
     pub fn node_and_seat(&self) -> NodeAndSeat {
-        (self.node, Some(self.seat))
+        (self.node, self.seat)
     }
 
     /// Whether the two are different nodes in different data centers.
     pub fn is_independent_of(&self, other: &Self) -> bool {
-        self.node != other.node && self.seat != other.seat
+        let are_known = self.seat.is_some() && other.seat.is_some();
+        are_known && self.node != other.node && self.seat != other.seat
     }
 }
 
 /// The endpoints of a vault, by their positions in the connection.
+#[derive(Clone)]
 pub(crate) struct Nodes {
     all: Vec<Node>,
     /// All positions, the nearest first.
@@ -120,6 +128,7 @@ impl Nodes {
     pub fn new(endpoints: &[Endpoint]) -> Self {
         let node = |endpoint: &Endpoint| Node {
             endpoint: endpoint.clone(),
+            seat: endpoint.seat,
             info: None,
             answered_as: None,
             certified_seat: None,
@@ -139,6 +148,45 @@ impl Nodes {
             order: (0..endpoints.len()).collect(),
             accept_pins: None,
         }
+    }
+
+    /// Adopts what an earlier call has learned. If that call got no answer, all nodes race again.
+    pub fn take_over(&mut self, earlier: &Self) {
+        let was_reached = earlier.has_connection();
+        self.order.clone_from(&earlier.order);
+        for (node, before) in self.all.iter_mut().zip(earlier.iter()) {
+            (node.answered_as, node.certified_seat) = (before.answered_as, before.certified_seat);
+            node.standing = match before.standing {
+                _ if !was_reached => Standing::Untried,
+                // It stays last in the order, and this standing keeps it out of races.
+                Standing::Failed => Standing::Connected,
+                standing => standing,
+            };
+        }
+    }
+
+    /// Adds the descriptions that another call has got.
+    pub fn add_descriptions(&mut self, other: &Self) {
+        for (node, theirs) in self.all.iter_mut().zip(other.iter()) {
+            if node.info.is_none() && theirs.info.is_some() {
+                (node.info, node.seat) = (theirs.info.clone(), theirs.seat);
+            }
+        }
+    }
+
+    pub fn forget_descriptions(&mut self) {
+        for node in &mut self.all {
+            (node.info, node.seat) = (None, node.endpoint.seat);
+        }
+    }
+
+    /// Some node's answer to `GET /v1/vault`. All of them agree on the vault's id and key.
+    pub fn description(&self) -> Option<&VaultAnswer> {
+        self.iter().find_map(|node| node.info.as_ref())
+    }
+
+    pub fn has_connection(&self) -> bool {
+        self.iter().any(|node| node.standing == Standing::Answered)
     }
 
     pub fn len(&self) -> usize {
@@ -174,10 +222,10 @@ impl Nodes {
     pub fn one_per_seat(&self, now: Millis, answered: &[Source]) -> Vec<usize> {
         let (mut first, mut further): (Vec<usize>, _) = (Vec::new(), Vec::new());
         for endpoint in self.ready(now) {
-            let seat = self[endpoint].endpoint.seat;
-            if first.iter().any(|each| self[*each].endpoint.seat == seat) {
+            let is_its_seat = |seat: Option<u64>| seat.is_some() && seat == self[endpoint].seat;
+            if first.iter().any(|each| is_its_seat(self[*each].seat)) {
                 further.push(endpoint);
-            } else if answered.iter().all(|each| each.seat != seat) {
+            } else if !answered.iter().any(|each| is_its_seat(each.seat)) {
                 first.push(endpoint);
             }
         }
@@ -195,8 +243,8 @@ impl Nodes {
         let is_known = |node: &&Node| node.info.is_some() || (pins_count && !node.distrusted);
         let mut seats = Vec::new();
         for node in self.iter().filter(is_known) {
-            if !seats.contains(&node.endpoint.seat) {
-                seats.push(node.endpoint.seat);
+            if !seats.contains(&node.seat) {
+                seats.push(node.seat);
             }
         }
         seats.len()
@@ -235,7 +283,7 @@ impl Nodes {
     pub fn note_reached(&mut self, endpoint: usize, is_usable: bool) {
         let node = &mut self[endpoint];
         (node.failed_connections, node.obstacle) = (0, None);
-        node.answered_as = Some(node.id());
+        node.answered_as = node.id();
         if is_usable {
             (node.last_error, node.refused_token) = (None, false);
             self.promote(endpoint, Standing::Answered);
@@ -288,7 +336,7 @@ impl Nodes {
     /// Whether two data centers, or all endpoints, have refused the call as overloaded.
     pub fn have_turned_away(&self) -> bool {
         let refusing = self.iter().filter(|node| node.has_turned_away);
-        let mut seats = refusing.map(|node| node.certified_seat.unwrap_or(node.endpoint.seat));
+        let mut seats = refusing.map(|node| node.certified_seat.or(node.seat).or(node.id()));
         let first = seats.next();
         seats.any(|seat| Some(seat) != first) || self.iter().all(|node| node.has_turned_away)
     }

@@ -27,7 +27,7 @@ const NEW_CONNECTION_TRIPS: u64 = 4;
 #[derive(Default)]
 pub(crate) struct Pace {
     /// The time of the quickest answer, which is at least a round trip.
-    quickest: Option<Millis>,
+    pub quickest: Option<Millis>,
     /// The time of the slowest answer.
     slowest: Millis,
     /// A node has said that the vault is overloaded.
@@ -37,7 +37,7 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// Learns the round trip from a TCP handshake, unless it is known.
+    /// Learns the round trip from a TCP handshake or an earlier call, unless it is known.
     pub fn expect(&mut self, round_trip: Millis) {
         self.expected.get_or_insert(round_trip);
     }

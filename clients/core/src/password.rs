@@ -13,6 +13,7 @@ use zeroize::Zeroizing;
 
 use crate::bytes::Secret;
 use crate::error::{ErrorKind, Result};
+use crate::task::Typed;
 
 const MAX_PASSWORD_BYTES: usize = 4096;
 /// NFC and NFD make UTF-8 at most three times as long.
@@ -24,7 +25,7 @@ const EXTENDED_ARABIC_DIGITS: RangeInclusive<char> = '\u{06F0}'..='\u{06F9}';
 static TABLES: LazyLock<Tables> = LazyLock::new(Tables::read);
 
 /// A typed password in the forms that are sent.
-pub(crate) struct Password {
+pub struct Password {
     /// The bytes to register, and to try first.
     pub first: Secret,
     /// The bytes that another client most likely registered, if they differ.
@@ -34,17 +35,33 @@ pub(crate) struct Password {
 }
 
 impl Password {
-    pub fn new(typed: &str) -> Result<Self> {
-        if !(1..=MAX_PASSWORD_BYTES).contains(&typed.len()) {
+    /// Prepares text, and takes bytes as they are.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidArgument`] if the password is empty or too long.
+    pub fn of(typed: &Typed) -> Result<Self> {
+        match typed {
+            Typed::Text(text) => Self::new(text),
+            Typed::Verbatim { bytes } => Self::verbatim(bytes),
+        }
+    }
+
+    fn verbatim(bytes: &[u8]) -> Result<Self> {
+        if !(1..=MAX_PASSWORD_BYTES).contains(&bytes.len()) {
             return Err(ErrorKind::InvalidArgument.error(format!(
                 "a password must have 1 to {MAX_PASSWORD_BYTES} bytes in UTF-8"
             )));
         }
-        let mut password = Self {
-            first: typed.as_bytes().into(),
+        Ok(Self {
+            first: bytes.into(),
             second: None,
             second_is_nfd_guess: false,
-        };
+        })
+    }
+
+    pub(crate) fn new(typed: &str) -> Result<Self> {
+        let mut password = Self::verbatim(typed.as_bytes())?;
         if typed.is_ascii() {
             return Ok(password);
         }
@@ -66,6 +83,7 @@ impl Password {
     }
 
     /// The form to try after a wrong first one, in a vault with this setting.
+    #[must_use]
     pub fn second(&self, nfd_guess: bool) -> Option<&Secret> {
         let is_wanted = nfd_guess || !self.second_is_nfd_guess;
         self.second.as_ref().filter(|_| is_wanted)
@@ -129,9 +147,8 @@ impl Tables {
             let mut sections = include_str!("password-tables.txt").split("\n\n");
             CodePoints::read(sections.find(|each| each.starts_with(name)).unwrap_or(""))
         };
-        let unassigned = include_str!("../../../quorumvault/_protocol/unicode_14.py");
         Self {
-            unassigned: CodePoints::read(unassigned),
+            unassigned: CodePoints::read(include_str!("unicode-14.txt")),
             refused: section("[refused]"),
             greek: section("[greek]"),
             hebrew: section("[hebrew]"),

@@ -12,8 +12,8 @@ use crate::host::Millis;
 use crate::json;
 use crate::wire::Problem;
 
-/// Every successful answer to a client has one of these fields.
-const FIELDS_OF_NODES: [&str; 3] = ["cluster_id", "era", "receipt"];
+/// Every successful answer of the client API has one of these fields.
+const FIELDS_OF_NODES: [&str; 5] = ["cluster_id", "era", "receipt", "account_key", "gaps"];
 
 /// The pauses before each repetition of a GET that a cache has answered.
 pub(crate) const REFRESH_PAUSES_MS: [Millis; 6] = [50, 100, 200, 400, 800, 1_600];
@@ -22,12 +22,14 @@ pub(crate) const CACHE_REMEDY: &str =
     "If the device is online, keep the nodes out of the cache of the service worker or the proxy";
 
 /// Whether this response belongs to another request.
-pub(crate) fn is_cached(sent_id: &str, returned_ids: &str) -> bool {
+#[must_use]
+pub fn is_cached(sent_id: &str, returned_ids: &str) -> bool {
     other_ids(sent_id, returned_ids).any(is_sdk_id)
 }
 
 /// Whether this response was not written by a node.
-pub(crate) fn is_foreign(sent_id: &str, returned_ids: &str, status: u16, body: &str) -> bool {
+#[must_use]
+pub fn is_foreign(sent_id: &str, returned_ids: &str, status: u16, body: &str) -> bool {
     if returned_ids.contains(sent_id) && (status == 200 || is_temporary(status)) {
         return false;
     }
@@ -46,7 +48,8 @@ pub(crate) fn is_foreign(sent_id: &str, returned_ids: &str, status: u16, body: &
 ///
 /// An id that a proxy has generated looks like the cached id of an SDK before 0.6.0. The caller can
 /// tell them apart by repeating the GET, because only a cache returns the same id again.
-pub(crate) fn doubtful_id(sent_id: &str, returned_ids: &str, status: u16) -> Option<String> {
+#[must_use]
+pub fn doubtful_id(sent_id: &str, returned_ids: &str, status: u16) -> Option<String> {
     if returned_ids.contains(sent_id) || is_temporary(status) {
         return None;
     }

@@ -94,8 +94,8 @@ impl Problem {
             ("exhausted", _) => (
                 ErrorKind::Exhausted,
                 "if another device has just sent the right password, try again when it is done; \
-                 otherwise the key is gone for ever. To start anew now, register a new key, and \
-                 let the call replace the old one",
+                 unless a counted guess turns out to be right, the key is gone for ever. To start \
+                 anew now, register a new key, and let the call replace the old one",
             ),
             ("locked", _) => (
                 ErrorKind::Locked,
@@ -108,7 +108,10 @@ impl Problem {
             ("too-large", _) => (ErrorKind::Refused, "send a smaller request"),
             _ => (ErrorKind::Refused, "update the app, or check the endpoint"),
         };
-        let error = kind.error(format!("{who} refused ({})", self.summary(status)));
+        let error = kind.error(match (self.code.as_str(), self.detail.as_str()) {
+            ("", _) | (_, "") => format!("{who} refused ({})", self.summary(status)),
+            (code, detail) => format!("{who} refused ({code}): {detail}"),
+        });
         if self.detail.contains(next_step) {
             return error;
         }

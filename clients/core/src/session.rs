@@ -9,6 +9,7 @@ use crate::effect::NoAnswerCause;
 use crate::error::{excerpt, Charged, Error, ErrorKind, Result, UnavailableReason};
 use crate::host::{Host, Millis};
 use crate::json;
+use crate::memory::{Memory, OfAccount, OUTLIVES_CALLS};
 use crate::nodes::{Node, Nodes, Source};
 use crate::pace::Pace;
 use crate::phase::Phase;
@@ -59,8 +60,30 @@ pub(crate) struct Checked<T> {
 /// Tests an answer against its request, and says what the node has done wrong, if anything.
 pub(crate) type Objection<'a, T> = &'a (dyn Fn(&T) -> Option<&'static str> + Sync);
 
+/// What a call knows about the app that has made it.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub memory: Memory,
+    pub volatile: bool,
+    /// The time limit that the app has set.
+    pub timeout: Millis,
+}
+
+impl Caller {
+    /// The state does not outlive the process, and its attempts are kept in the memory.
+    #[inline]
+    pub fn is_volatile(&self) -> bool {
+        OUTLIVES_CALLS && self.volatile
+    }
+}
+
 pub(crate) struct Session {
     pub host: Host,
+    pub caller: Caller,
+    /// What this call and earlier ones have learned about the account.
+    pub account: OfAccount,
+    /// That of the memory of the nodes, when the call began.
+    generation: u64,
     pub transport: Transport,
     pub nodes: Nodes,
     pub pace: Pace,
@@ -73,8 +96,10 @@ pub(crate) struct Session {
     /// In the session of the previous vault: the state inside which this one is saved.
     pub outer: Option<State>,
     pub charged: Charged,
-    /// A node has refused an attempt, which has thus left the device.
-    pub attempt_has_arrived: bool,
+    /// A node has refused an attempt, and the host cannot rule out an earlier copy of it.
+    pub may_hide_attempt: bool,
+    /// The host's platform is known to send such copies.
+    pub platform_repeats: bool,
     /// The last node that answered.
     pub last_node: Option<u64>,
     /// The number of data centers that gave the last refusal.
@@ -93,9 +118,12 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub fn new(host: Host, transport: Transport, mut state: State) -> Result<Self> {
+    pub fn new(host: Host, caller: Caller, transport: Transport, mut state: State) -> Result<Self> {
         state.pin_to(&transport.vault)?;
-        Ok(Self {
+        let mut session = Self {
+            account: caller.memory.of_account(transport.role),
+            caller,
+            generation: 0,
             phase: Phase::Unreached,
             limit: host.time_left(),
             host,
@@ -106,7 +134,8 @@ impl Session {
             state,
             outer: None,
             charged: Charged::No,
-            attempt_has_arrived: false,
+            may_hide_attempt: false,
+            platform_repeats: false,
             last_node: None,
             refused_by: 0,
             has_tried_password: false,
@@ -115,11 +144,63 @@ impl Session {
             restore_claimed: false,
             other_account_claimed: false,
             reason: UnavailableReason::Timeout,
-        })
+        };
+        if OUTLIVES_CALLS {
+            session.recall();
+        }
+        Ok(session)
     }
 
-    pub fn cluster_id(&self) -> ClusterId {
-        self.transport.vault.cluster_id
+    /// Begins with what earlier calls have learned about the nodes.
+    fn recall(&mut self) {
+        self.caller.memory.of_vault(self.transport.role, |known| {
+            self.generation = known.generation;
+            if let Some(quickest) = known.quickest {
+                self.pace.expect(quickest);
+            }
+            if let Some(nodes) = &known.nodes {
+                self.nodes.take_over(nodes);
+                self.nodes.add_descriptions(nodes);
+            }
+        });
+        // Another account may have other pins. This call then asks the nodes itself.
+        let description = self.nodes.description();
+        if description.is_some_and(|info| self.other_vault(info).is_some()) {
+            self.nodes.forget_descriptions();
+        }
+        for (endpoint, retry_at) in self.account.retry_at.iter().enumerate() {
+            self.nodes[endpoint].retry_at = (retry_at - self.host.on_clock(0)) as Millis;
+        }
+    }
+
+    /// Lets no later call rely on what the nodes have said about themselves.
+    pub fn distrust_descriptions(&mut self) {
+        self.nodes.forget_descriptions();
+        self.caller.memory.of_vault(self.transport.role, |known| {
+            known.nodes.iter_mut().for_each(Nodes::forget_descriptions);
+        });
+    }
+
+    /// Drops all attempts, none of which is needed any more: each allows offline guesses.
+    pub fn forget_attempts(&mut self) {
+        self.state.forget_attempts();
+        if self.caller.is_volatile() {
+            self.caller
+                .memory
+                .take_attempts(self.account.registration_id);
+        }
+    }
+
+    /// The time on the host's clock.
+    pub fn clock(&self) -> f64 {
+        self.host.on_clock(self.host.now())
+    }
+
+    /// The pinned id, or the one on which all nodes that were asked agree.
+    pub fn cluster_id(&self) -> Result<ClusterId> {
+        let described = self.nodes.description().map(|info| info.cluster_id);
+        let known = self.state.pins.cluster_id.or(described);
+        known.ok_or_else(|| ErrorKind::Internal.error("no node has described the vault"))
     }
 
     pub fn request_id(&self) -> &str {
@@ -127,9 +208,10 @@ impl Session {
     }
 
     /// Whether the TLS handshake proves which node answers, so that only one node has to describe
-    /// the vault. A public certificate does not.
+    /// the vault. A public certificate does not, and a bare URL says nothing to compare it with.
     pub fn is_pinned(&self) -> bool {
-        self.transport.vault.ca_pem.is_some()
+        let vault = &self.transport.vault;
+        vault.ca_pem.is_some() && vault.require_names().is_ok()
     }
 
     /// The number of data centers that are known to be behind the endpoints.
@@ -141,7 +223,7 @@ impl Session {
     }
 
     fn is_described(&self) -> bool {
-        self.nodes.iter().any(|node| node.info.is_some())
+        self.nodes.description().is_some()
     }
 
     /// The parameter `pins`, until a node has accepted it or has described the vault.
@@ -149,7 +231,7 @@ impl Session {
         let is_checked = self.nodes.accept_pins == Some(true) || self.is_described();
         let key = self.state.pins.opaque_public_key;
         key.filter(|_| self.is_pinned() && !is_checked)
-            .map(|key| Ok(base64url(&crypto::pins_digest(self.cluster_id(), &key)?)))
+            .map(|key| Ok(base64url(&crypto::pins_digest(self.cluster_id()?, &key)?)))
             .transpose()
     }
 
@@ -178,13 +260,14 @@ impl Session {
 
     /// The pinned key, or the one on which all nodes that were asked agree.
     pub fn opaque_public_key(&self) -> Option<Id> {
-        let info = self.nodes.iter().find_map(|node| node.info.as_ref());
+        let info = self.nodes.description();
         let pinned = self.state.pins.opaque_public_key;
         pinned.or(info.map(|info| info.opaque_public_key))
     }
 
-    /// Pins the OPAQUE key and the record, once cryptography has proven a checked answer.
+    /// Pins the vault, its OPAQUE key and the record, once cryptography has proven a checked answer.
     pub fn pin(&mut self, record_id: Id) {
+        self.state.pins.cluster_id = self.cluster_id().ok();
         self.state.pins.opaque_public_key = self.opaque_public_key();
         self.state.pins.record_id = Some(record_id);
     }
@@ -258,14 +341,16 @@ impl Session {
     ///
     /// If that fails, the session keeps its state, and `otherwise` says what it means for the call.
     pub async fn save(&mut self, state: State, otherwise: &str) -> Result<()> {
-        let whole = match &mut self.outer {
+        let mut whole = match &self.outer {
             Some(outer) => {
+                let mut outer = outer.clone();
                 outer.previous = Some(Box::new(state.clone()));
                 outer
             }
-            None => &state,
+            None => state.clone(),
         };
-        let saved = storage::save(&self.host, whole).await;
+        whole.retain_attempts(&|_| !self.caller.is_volatile());
+        let saved = storage::save(&self.host, &whole).await;
         saved.map_err(|error| error.and(otherwise))?;
         self.saved = state.clone();
         self.state = state;
@@ -294,13 +379,15 @@ impl Session {
             Ok(response) => response,
             Err(silence) => return self.judge_silence(endpoint, silence, took, request),
         };
-        let node = &mut self.nodes[endpoint];
+        let listed = || self.nodes.description()?.seat_of(response.node);
         let source = Source {
             endpoint,
-            node: response.node.unwrap_or(node.id()),
-            seat: response.seat.unwrap_or(node.endpoint.seat),
+            cluster_id: response.cluster_id,
+            node: response.node,
+            seat: response.seat.or(self.nodes[endpoint].seat).or_else(listed),
             certified: response.seat.is_some(),
         };
+        let node = &mut self.nodes[endpoint];
         (node.answered_as, node.certified_seat) = (Some(source.node), response.seat);
         self.last_node = Some(source.node);
         self.pace.note_answer(took);
@@ -372,7 +459,8 @@ impl Session {
             }
             return Verdict::AboutPins;
         }
-        self.attempt_has_arrived |= request.charges;
+        self.may_hide_attempt |= request.charges && response.may_be_repeated != Some(false);
+        self.platform_repeats |= response.may_be_repeated == Some(true);
         let node = &mut self.nodes[source.endpoint];
         node.last_error = Some(problem.summary(status));
         node.refused_token = problem.is_about_the_token();
@@ -448,7 +536,7 @@ impl Session {
     }
 
     fn check_receipt(&mut self, answer: &Answer, new: Receipt) -> Result<()> {
-        if new.cluster_id != self.cluster_id() {
+        if new.cluster_id != self.cluster_id()? {
             return Err(self.tampered(&answer.source, "gave a receipt of another vault"));
         }
         if let Some(old) = answer.known {
@@ -481,32 +569,51 @@ impl Session {
         if let Some(contradiction) = self.contradiction(&source, &info) {
             let node = &mut self.nodes[source.endpoint];
             (node.last_error, node.distrusted) = (Some(contradiction.into()), true);
-        } else if ![None, Some(info.opaque_public_key)].contains(&self.opaque_public_key()) {
-            return Err(self.tampered(
-                &source,
-                "has another OPAQUE public key than the pinned one or the other nodes; do not \
-                 type a password until the operator explains it",
-            ));
+        } else if let Some(what) = self.other_vault(&info) {
+            return Err(self.tampered(&source, &what));
         } else {
             if info.overloaded {
                 self.note_overload();
             }
-            self.nodes[source.endpoint].info = Some(info);
+            let node = &mut self.nodes[source.endpoint];
+            (node.seat, node.info) = (info.seat_of(info.node), Some(info));
         }
         Ok(())
+    }
+
+    /// How a description of the vault differs from the pins, or from that of the other nodes.
+    fn other_vault(&self, info: &VaultAnswer) -> Option<String> {
+        if self
+            .cluster_id()
+            .is_ok_and(|known| known != info.cluster_id)
+        {
+            return Some(format!(
+                "is of vault {}, not the pinned one; check the endpoint list and the state",
+                info.cluster_id
+            ));
+        }
+        let is_other = ![None, Some(info.opaque_public_key)].contains(&self.opaque_public_key());
+        is_other.then(|| {
+            "has another OPAQUE public key than the pinned one or the other nodes; do not type a \
+             password until the operator explains it"
+                .into()
+        })
     }
 
     /// How a node's description of itself differs from what is known about it.
     fn contradiction(&self, source: &Source, info: &VaultAnswer) -> Option<&'static str> {
         // A public certificate names no node, so a later one may have taken the seat.
-        let is_node = info.node == source.node || (!self.is_pinned() && info.node > source.node);
+        let is_public = self.transport.vault.ca_pem.is_none();
+        let is_node = info.node == source.node || (is_public && info.node > source.node);
+        let seat = info.seat_of(info.node);
         let is_elsewhere = |node: &Node| {
-            node.info.is_some() && node.id() == source.node && node.endpoint.seat != source.seat
+            node.info.is_some() && node.id() == Some(source.node) && node.seat != seat
         };
-        if !is_node || info.cluster_id != self.cluster_id() {
+        if !is_node || info.cluster_id != source.cluster_id {
             Some("it names another node or vault than its certificate or the connection")
-        } else if info.seat_of(info.node) != Some(source.seat)
-            || source.seat != self.nodes[source.endpoint].endpoint.seat
+        } else if seat.is_none()
+            || (source.certified && seat != source.seat)
+            || ![None, seat].contains(&self.nodes[source.endpoint].endpoint.seat)
         {
             Some("it names another seat than its certificate or the connection")
         } else if self.nodes.iter().any(is_elsewhere) {
@@ -514,6 +621,31 @@ impl Session {
         } else {
             None
         }
+    }
+}
+
+impl Drop for Session {
+    /// Leaves to later calls what this one has learned, also if it was cancelled.
+    fn drop(&mut self) {
+        if !OUTLIVES_CALLS {
+            return;
+        }
+        let (memory, role) = (&self.caller.memory, self.transport.role);
+        for attempt in self.state.attempts().filter(|_| self.caller.is_volatile()) {
+            memory.keep_attempt(self.account.registration_id, attempt.clone());
+        }
+        let retry_at = |node: &Node| self.host.on_clock(node.retry_at);
+        self.account.retry_at = self.nodes.iter().map(retry_at).collect();
+        memory.set_account(role, std::mem::take(&mut self.account));
+        memory.of_vault(role, |known| {
+            if known.generation == self.generation {
+                if let Some(theirs) = &known.nodes {
+                    self.nodes.add_descriptions(theirs);
+                }
+                known.nodes = Some(self.nodes.clone());
+                known.quickest = known.quickest.into_iter().chain(self.pace.quickest).min();
+            }
+        });
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a client needs to continue after a kill at any moment, in the format of the Python SDK.
+//! What a client needs to continue after a kill at any moment.
 //!
 //! The state has all data that must be repeated byte for byte, and all data that must never go back
 //! (the pins and the last receipt). It never holds a password, the proof key's seed, the export key
@@ -43,12 +43,16 @@ pub(crate) struct State {
     pub unconfirmed: Option<Unconfirmed>,
     /// The last registration that a call with this state completed.
     pub registered: Option<Id>,
-    /// The digest of the last key of another device that a call with this state recovered.
+    /// The digest of the last key that a call with this state has recovered or registered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered: Option<Id>,
-    /// The registration of that key, until two data centers have shown it as this account's.
+    /// The registration of that key, if another device made it, until two data centers have shown
+    /// it as this account's.
     #[serde(skip)]
     pub recovered_from: Option<Id>,
+    /// The digest of the key of the last registration that was sealed and has not been finished.
+    #[serde(skip)]
+    pub sealed: Option<Id>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// The state for the previous vault.
@@ -71,7 +75,7 @@ impl Default for Format {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Pins {
-    cluster_id: Option<ClusterId>,
+    pub cluster_id: Option<ClusterId>,
     pub opaque_public_key: Option<Id>,
     pub record_id: Option<Id>,
 }
@@ -79,7 +83,7 @@ pub(crate) struct Pins {
 /// The stored receipt also carries the fields that were added to the state later, because earlier
 /// releases refuse unknown fields everywhere else. Only an abandoned registration can be in a state
 /// without a receipt. It is then stored as an unconfirmed one without seats, with its content in
-/// `recovered`.
+/// `recovered`. Without both, `recovered` has the digest of the open registration's key.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct SavedReceipt {
     #[serde(flatten)]
@@ -98,6 +102,8 @@ struct LaterFields {
     abandoned_content: Option<Id>,
     #[serde(skip_serializing_if = "Option::is_none")]
     recovered_from: Option<Id>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sealed: Option<Id>,
     /// A saved state has at most one proof for each vault.
     #[serde(skip_serializing_if = "Option::is_none")]
     proof: Option<ProofNotes>,
@@ -150,7 +156,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Try {
     pub node: u64,
-    /// The Python SDK may not know it.
+    /// A client with bare URLs may not know it.
     pub seat: Option<u64>,
     pub era: u64,
     pub remaining: u64,
@@ -284,6 +290,7 @@ impl State {
                 abandoned_content: self.abandoned_content,
                 source_era: self.moving.as_ref().and_then(|each| each.source_era),
                 recovered_from: self.recovered_from,
+                sealed: self.sealed,
                 proof: notes.filter(|notes| !is_default(notes)),
                 typings: Some(typings).filter(|all| !all.iter().all(is_default)),
             };
@@ -293,6 +300,8 @@ impl State {
                 seats: Vec::new(),
             });
             self.recovered = self.abandoned_content;
+        } else if self.registration.is_some() {
+            self.recovered = self.sealed;
         }
         if let Some(previous) = &mut self.previous {
             previous.pack_receipts();
@@ -309,6 +318,7 @@ impl State {
             self.abandoned = later.abandoned.or(self.abandoned);
             self.abandoned_content = later.abandoned_content;
             self.recovered_from = later.recovered_from;
+            self.sealed = later.sealed;
             if let Some(moving) = &mut self.moving {
                 moving.source_era = later.source_era;
             }
@@ -320,6 +330,8 @@ impl State {
             }
         } else if self.abandoned.is_some() {
             self.abandoned_content = self.recovered.take();
+        } else if self.registration.is_some() {
+            self.sealed = self.recovered.take();
         }
         if let Some(previous) = &mut self.previous {
             previous.unpack_receipts();
@@ -416,7 +428,7 @@ impl State {
         let previous_id = connection.previous_id();
         let has_moved = self.pins.record_id.is_some() || self.attempts().next().is_some();
         let is_back = |previous: &mut Box<Self>| {
-            previous.cluster_id() == Some(connection.current.cluster_id)
+            previous.cluster_id() == connection.current.cluster_id
                 && previous_id.is_none()
                 && !has_moved
         };
@@ -441,7 +453,8 @@ impl State {
     pub fn pin_to(&mut self, vault: &Vault) -> Result<()> {
         let pins = &mut self.pins;
         pins.opaque_public_key = pins.opaque_public_key.or(vault.opaque_public_key);
-        let other = if *pins.cluster_id.get_or_insert(vault.cluster_id) != vault.cluster_id {
+        pins.cluster_id = pins.cluster_id.or(vault.cluster_id);
+        let other = if ![None, pins.cluster_id].contains(&vault.cluster_id) {
             "vault"
         } else if ![None, pins.opaque_public_key].contains(&vault.opaque_public_key) {
             "OPAQUE public key"

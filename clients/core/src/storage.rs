@@ -3,6 +3,7 @@
 use crate::effect::{Effect, EffectResult, StorageFailure};
 use crate::error::{Error, ErrorKind, Result, StateReason};
 use crate::host::{failure, Host, Millis, SUSPENDED_MS};
+use crate::memory::Memory;
 use crate::state::State;
 
 const LOCK_POLL_MS: Millis = 20;
@@ -28,10 +29,14 @@ pub(crate) async fn save(host: &Host, state: &State) -> Result<()> {
 }
 
 /// Removes the state. Without `force`, it must be damaged or known to hold nothing unfinished.
-pub(crate) async fn remove(host: &Host, force: bool) -> Result<()> {
+pub(crate) async fn remove(host: &Host, memory: &Memory, force: bool) -> Result<()> {
     if !force {
         match load(host).await {
-            Ok(state) if state.has_open_attempt() || state.has_open_registration() => {
+            Ok(state)
+                if state.has_open_attempt()
+                    || state.has_open_registration()
+                    || memory.has_attempts() =>
+            {
                 return Err(ErrorKind::Unfinished.error(
                     "the state holds an interrupted guess or registration, which may be the only \
                      way to the key; nothing was removed. Recover the key or resume the \
@@ -42,6 +47,7 @@ pub(crate) async fn remove(host: &Host, force: bool) -> Result<()> {
             _ => {}
         }
     }
+    memory.forget_account();
     let state = State::default().encode()?;
     match perform_with_lock(host, Effect::Remove { state }).await? {
         EffectResult::Done => Ok(()),

@@ -14,18 +14,38 @@ pub struct Task {
     pub connection: Option<Connection>,
     /// The time for the whole call with its retries; 30 s by default.
     pub timeout_ms: Option<f64>,
+    /// The part of that time which the call has spent waiting for its turn.
+    #[serde(default)]
+    pub waited_ms: u64,
+    /// The host keeps the state only in memory. Interrupted attempts then stay in the call's
+    /// [`Memory`](crate::Memory), where other clients of the process find them.
+    #[serde(default)]
+    pub volatile: bool,
     /// What to do.
     pub operation: Operation,
 }
 
-/// What a call does. Passwords are text as it was typed.
+/// A password as the app has it.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged, expecting = "a password must be text")]
+pub enum Typed {
+    /// Text as it was typed.
+    Text(SecretText),
+    /// Bytes that are sent as they are.
+    Verbatim {
+        /// The bytes.
+        bytes: Secret,
+    },
+}
+
+/// What a call does.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Operation {
     /// Keeps a backup key under a password.
     Register {
         /// The password.
-        password: SecretText,
+        password: Typed,
         /// 1 to 995 bytes; by default 32 random ones.
         backup_key: Option<Secret>,
         /// Which active key may be destroyed.
@@ -35,14 +55,14 @@ pub enum Operation {
     /// Returns the backup key. A wrong password costs a guess; the right one gives all back.
     Recover {
         /// The password.
-        password: SecretText,
+        password: Typed,
     },
     /// Keeps the same key under a new password. Exactly one of the two works at any moment.
     ChangePassword {
         /// The present password; a wrong one costs a guess.
-        password: SecretText,
+        password: Typed,
         /// The password from now on.
-        new_password: SecretText,
+        new_password: Typed,
     },
     /// Finishes an interrupted registration.
     ResumeRegistration,
@@ -50,6 +70,15 @@ pub enum Operation {
     AbandonRegistration,
     /// Reads the state of the key and the number of guesses left; costs no guess.
     Status,
+    /// Reads the status at two data centers, for a decision to delete or replace a key.
+    #[cfg(not(target_family = "wasm"))]
+    ConfirmedStatus {
+        /// The call fails without the second data center. Otherwise it only warns.
+        required: bool,
+        /// An earlier call has just waited for it in vain, so this one does not wait if it sees
+        /// the device's own registration.
+        was_missed: bool,
+    },
     /// Deletes the account's key for ever.
     Delete {
         /// The registration that must be active; by default any.
@@ -64,14 +93,14 @@ pub enum Operation {
     /// Makes a value with which the device can test this password later, without the vault.
     MakePasswordCheck {
         /// A password that the vault has just accepted.
-        password: SecretText,
+        password: Typed,
         /// The key that it protects.
         backup_key: Secret,
     },
     /// Tests a password on the device; costs no guess.
     CheckPassword {
         /// The password to test.
-        password: SecretText,
+        password: Typed,
         /// The key with which the check was made.
         backup_key: Secret,
         /// The result of [`Operation::MakePasswordCheck`].
@@ -86,6 +115,8 @@ pub enum Replace {
     /// None, even if another device registers at the same time.
     #[default]
     Nothing,
+    /// Only one that the state knows to hold the very key that is being stored.
+    Same,
     /// One that was registered with this state, or the same key as was recovered with it.
     Own,
     /// Any key.
@@ -109,6 +140,14 @@ pub enum Outcome {
     },
     /// The record of the account.
     Status(Status),
+    /// The result of [`Operation::ConfirmedStatus`].
+    #[cfg(not(target_family = "wasm"))]
+    ConfirmedStatus {
+        /// The record of the account.
+        status: Status,
+        /// This call or an earlier one has missed the second data center.
+        was_missed: bool,
+    },
     /// The vault keeps no key for the account any more.
     Deleted,
     /// The device keeps no state for the account any more.

@@ -1,7 +1,7 @@
 //! Sends a request to the nodes of one vault, with the account's token, and renews that token once.
 
 use crate::account_name::NameCheck;
-use crate::bytes::{Secret, SecretText};
+use crate::bytes::{ClusterId, Secret, SecretText};
 use crate::certificate::Peer;
 use crate::connection::Vault;
 use crate::effect::{
@@ -105,10 +105,12 @@ pub(crate) struct Response {
     pub retry_at: Millis,
     /// Its `Retry-After` is zero.
     pub invites_retry: bool,
-    /// The node that the certificate names; none if the platform checks the certificates.
-    pub node: Option<u64>,
-    /// The seat that the certificate names.
+    pub cluster_id: ClusterId,
+    /// The node that the certificate names, or the app if the platform checks the certificates.
+    pub node: u64,
+    /// The seat that is named in the same way.
     pub seat: Option<u64>,
+    pub may_be_repeated: Option<bool>,
     /// Its id, if that may be a cache's.
     doubt: Option<String>,
 }
@@ -202,7 +204,7 @@ impl Sending {
 pub(crate) struct Transport {
     host: Host,
     pub vault: Vault,
-    role: VaultRole,
+    pub role: VaultRole,
     pub request_id: String,
     pub name_check: NameCheck,
     token: Option<SecretText>,
@@ -400,6 +402,7 @@ impl Transport {
         };
         HttpRequest {
             vault: self.role,
+            endpoint,
             method: request.method,
             url: format!("{}{}", self.vault.endpoints[endpoint].url, request.path),
             headers,
@@ -424,6 +427,7 @@ impl Transport {
                 retry_after,
                 request_id,
                 certificate,
+                may_be_repeated,
             } => {
                 let sent_id = &sending.http.headers.request_id;
                 let ids = request_id.as_ref().unwrap_or(sent_id);
@@ -436,19 +440,29 @@ impl Transport {
                 if is_foreign(sent_id, ids, status, &body) {
                     return Err(Silence::after_foreign_answer(status));
                 }
-                let (node, seat) = self.identify(sending.endpoint, certificate)?;
+                let (cluster_id, node, seat) = self.identify(sending.endpoint, certificate)?;
                 let wait_s = retry_after.and_then(|text| text.parse::<u64>().ok());
                 Ok(Response {
                     status,
                     body,
                     retry_at: finished.at + wait_s.unwrap_or(0).min(MAX_RETRY_AFTER_S) * 1000,
                     invites_retry: wait_s == Some(0),
+                    cluster_id,
                     node,
                     seat,
+                    may_be_repeated,
                     doubt,
                 })
             }
-            EffectResult::NoAnswer { cause, detail } => Err(Silence::new(cause, detail.as_deref())),
+            EffectResult::NoAnswer {
+                cause,
+                detail,
+                description,
+            } => {
+                let mut silence = Silence::new(cause, detail.as_deref());
+                silence.description = description.unwrap_or(silence.description);
+                Err(silence)
+            }
             EffectResult::Failed { detail, .. } => {
                 Err(Silence::new(NoAnswerCause::Network, detail.as_deref()))
             }
@@ -456,32 +470,35 @@ impl Transport {
         }
     }
 
-    /// The node and the seat that a certificate names. The request has left in any case.
+    /// The vault, node and seat that a certificate names. The request has left in any case.
     fn identify(
         &self,
         endpoint: usize,
         certificate: Option<Secret>,
-    ) -> Result<(Option<u64>, Option<u64>), Silence> {
+    ) -> Result<(ClusterId, u64, Option<u64>), Silence> {
         let peer = self.peer(endpoint);
-        if self.vault.ca_pem.is_none() {
-            return Ok((None, Some(peer.seat)));
+        if let (None, Some(id), Some(node)) = (&self.vault.ca_pem, peer.cluster_id, peer.node) {
+            return Ok((id, node, peer.seat));
         }
         let lost = |detail: &str| Silence::new(NoAnswerCause::Lost, Some(detail));
         let certificate = certificate.ok_or_else(|| lost("no certificate was seen"))?;
         match peer.accept(&certificate) {
-            Ok(holder) => Ok((Some(holder.node), holder.seat)),
+            Ok(holder) => Ok((holder.cluster_id, holder.node, holder.seat)),
             Err(error) => Err(lost(&error.message)),
         }
     }
 
-    async fn ask_for_token(&self) -> Result<SecretText> {
+    async fn ask_for_token(&mut self) -> Result<SecretText> {
         let running = self.host.start(Effect::Token {
             vault: self.role,
             renew: self.renewed,
         });
         let asked = self.host.wait_in_time(running, "the app's token function");
         match asked.await? {
-            EffectResult::Token { token } => bare_token(&token),
+            EffectResult::Token { token, is_fixed } => {
+                self.renewed |= is_fixed;
+                bare_token(&token)
+            }
             other => Err(failure(
                 ErrorKind::TokenFailed,
                 "the app's token function failed",

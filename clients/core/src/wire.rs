@@ -122,7 +122,7 @@ pub(crate) trait Message: DeserializeOwned {
 }
 
 /// `GET /v1/vault`.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(crate) struct VaultAnswer {
     pub cluster_id: ClusterId,
     pub opaque_public_key: Id,
@@ -135,7 +135,7 @@ pub(crate) struct VaultAnswer {
     pub overloaded: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(crate) struct NodePlace {
     pub id: u64,
     pub seat: u64,

@@ -11,9 +11,7 @@ mod requests;
 #[cfg(target_arch = "wasm32")]
 mod wasm;
 
-use std::panic::{catch_unwind, AssertUnwindSafe};
-
-use quorumvault_core::{Error, ErrorKind, Result};
+use quorumvault_core::{Error, Result};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -36,14 +34,7 @@ pub fn invoke(json: &[u8], data: &[u8]) -> Reply {
 
 fn guarded(work: impl FnOnce() -> Result<Reply>) -> Reply {
     // What the work may have left half changed is behind a lock, which the panic poisons.
-    catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|_| Err(bug()))
-        .unwrap_or_else(|error| Reply::of(&Body::<()>::Error(error)))
-}
-
-/// It leaves out the text of a panic, which might quote a secret.
-fn bug() -> Error {
-    ErrorKind::Internal.error("the library has a bug: please report how to repeat this error")
+    quorumvault_core::guarded(work).unwrap_or_else(|error| Reply::of(&Body::<()>::Error(error)))
 }
 
 #[derive(Serialize)]
@@ -78,6 +69,8 @@ impl Reply {
 
 #[cfg(test)]
 mod tests {
+    use quorumvault_core::ErrorKind;
+
     use super::*;
     use crate::handles::Handles;
 

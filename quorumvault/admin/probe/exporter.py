@@ -31,7 +31,7 @@ from quorumvault_engines.inputs.values import join_address
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from quorumvault._protocol.nodes import Endpoint
+    from quorumvault import Endpoint
     from quorumvault.admin.probe.rounds import Probe, ProbeResult
     from quorumvault.admin.probe.sign_in import SignIn, SignInResult
     from quorumvault.connection import ConnectionFile

@@ -21,9 +21,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
-from quorumvault._io.proxy import proxy_for
-from quorumvault._protocol.record import UNCONFIRMED_DELETION
-from quorumvault._protocol.session import log
+from quorumvault._internal import UNCONFIRMED_DELETION, log, proxy_for
 from quorumvault.admin import address_check
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault.admin.probe import ISSUER
@@ -46,8 +44,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
     from pathlib import Path
 
-    from quorumvault._protocol.nodes import Endpoint
-    from quorumvault._protocol.record import RecordStatus
+    from quorumvault import Endpoint, RecordStatus
 
 PREFIX: Final = "probe-"
 """The account's name must begin with this, because a probe must never delete a person's key."""

@@ -21,7 +21,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from quorumvault import _files
-from quorumvault._io.state_file import StateFile
+from quorumvault._internal import SavedState
 from quorumvault.backup.errors import DeviceStateError, InUse
 from quorumvault.backup.key.changes import Change, Mode  # noqa: TC001 - msgspec reads annotations
 from quorumvault.backup.key.former_keys import Link  # noqa: TC001 - the same
@@ -98,11 +98,11 @@ class DeviceProfile:
 
     def forget_unused_vault(self) -> None:
         """Remove the state of a vault that was only looked at, so that another may be chosen."""
-        file = StateFile(self.vault_file)
+        file = SavedState(self.vault_file)
         with contextlib.suppress(StateFileError, OSError):  # the SDK reports what matters
             if self.vault_file.exists() and self.load().mode != "password":
                 with file.locked():
-                    if file.load().has_only_looked:
+                    if file.has_only_looked():
                         self.vault_file.unlink()
 
     def load(self) -> Profile:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from quorumvault import _files
-from quorumvault._protocol.state import LAPSE_AFTER_S
+from quorumvault._internal import LAPSE_AFTER_S
 from quorumvault.backup.key.verifier import Verifier  # noqa: TC001 - msgspec reads annotations
 from quorumvault_engines import durable_file
 

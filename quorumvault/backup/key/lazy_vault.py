@@ -7,17 +7,13 @@ import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from msgspec.structs import replace
-
-from quorumvault._io.state_file import StateFile
-from quorumvault._protocol.confirmation import Confirmation
+from quorumvault import RecordStatus
+from quorumvault._internal import Confirmation, SavedState
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from quorumvault._protocol.record import RecordStatus
-    from quorumvault._protocol.state import State
     from quorumvault.vault import Vault
 
     VaultMaker: TypeAlias = Callable[[Path], Vault]
@@ -72,8 +68,6 @@ class LazyVault:
         self, *, required: bool, timeout_s: float | None = None
     ) -> RecordStatus | None:
         """Like `confirmed_status`, but None for a fake, or a wrapper with only public methods."""
-        from quorumvault._protocol.record import RecordStatus  # noqa: PLC0415 - a backup needs no SDK
-
         ask = getattr(self.open(), "_confirmed_status", None)
         shared = None if required else self._shared
         if shared and time.monotonic() - self._answered_at > MISS_LIFETIME_S:
@@ -91,9 +85,9 @@ class LazyVault:
         finally:
             self._shared = None
 
-    def state(self) -> State:
+    def state(self) -> SavedState:
         """What the SDK has saved."""
-        return StateFile(self._state_file).load()
+        return SavedState(self._state_file)
 
     def source_of(self, key: bytes, before: RecordStatus) -> bytes | None:
         """The registration that has just released this key; `before` is the status before that.
@@ -101,34 +95,17 @@ class LazyVault:
         A node can answer a login from another account, and yet show the true status. It cannot fake
         the id in the SDK's state, because the key is sealed with it.
         """
-        state = self.state()
-        states = (state, state.previous) if before.move == "due" else (state,)
-        sources = [
-            bytes(each.recovered_from)
-            for each in states
-            if each and each.recovered_from and each.is_unconfirmed_key(key)
-        ]
+        sources = self.state().unconfirmed_sources(key, with_previous=before.move == "due")
         shown = before.registration_id
         return sources[0] if sources and shown not in sources else shown
 
     def disown_others(self, registration: str | None) -> None:
         """Let no other registration count as `mine`, because the device takes an unrelated key."""
-
-        def disowned(state: State) -> State:
-            own = state.registered
-            kept = own if own and own.hex() == registration else None
-            previous = state.previous and disowned(state.previous)
-            return replace(state, registered=kept, previous=previous)
-
-        file = StateFile(self._state_file)
-        with file.locked():
-            state = file.load()
-            if disowned(state) != state:
-                file.save(disowned(state))
+        self.state().disown_others(bytes.fromhex(registration or ""))
 
     def has_pending_registration(self) -> bool:
         """Whether a registration was started, and its result is not known yet."""
-        return self.state().has_open_registration
+        return self.state().has_open_registration()
 
     def close(self) -> None:
         """Close the client, if it was opened."""

@@ -19,7 +19,7 @@ from quorumvault_engines.inputs import InputError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from quorumvault._protocol.record import RecordStatus
+    from quorumvault import RecordStatus
     from quorumvault.backup.key.lazy_vault import LazyVault
 
 Answer: TypeAlias = Literal[

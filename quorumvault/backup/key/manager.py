@@ -51,7 +51,7 @@ from quorumvault.errors import Tampered
 from quorumvault.storage.messages import Message, Remedy
 
 if TYPE_CHECKING:
-    from quorumvault._protocol.record import RecordStatus
+    from quorumvault import RecordStatus
     from quorumvault.backup.key.changes import Change, Mode
     from quorumvault.backup.key.device_profile import Profile
     from quorumvault.backup.key.lock_state import KeyLock

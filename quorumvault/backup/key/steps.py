@@ -45,8 +45,7 @@ from quorumvault.errors import AlreadyRegistered, Conflict, Superseded, Tampered
 from quorumvault.storage.messages import Message, Remedy
 
 if TYPE_CHECKING:
-    from quorumvault._protocol.record import RecordStatus
-    from quorumvault._protocol.registration import Registered
+    from quorumvault import RecordStatus, Registered
     from quorumvault.backup.key.changes import Change
     from quorumvault.backup.key.copies import Copies
     from quorumvault.backup.key.device_profile import DeviceProfile
@@ -240,8 +239,8 @@ class KeySteps:
         try:
             done = self._register(password, key, change)
         except (VaultError, ValueError):
-            if pending := self._vault.state().registration:
-                verifier = make_verifier(key, password, pending.registration_id.hex())
+            if pending := self._vault.state().open_registration():
+                verifier = make_verifier(key, password, pending.hex())
                 key_id = Keys.of(key).key_id.hex()
                 self.failed_call.save(FailedCall(tag_of(type(change)), key_id, verifier))
             else:  # the vault stored nothing
@@ -294,7 +293,7 @@ class KeySteps:
             )
         self.update(verifier=failed.verifier)
         doubt = "too few data centers took part in the interrupted registration"
-        return (doubt,) if self._vault.state().unconfirmed else ()
+        return (doubt,) if self._vault.state().is_unconfirmed() else ()
 
     def _is_repeat(self, failed: FailedCall, password: bytes, *, leaked: bool) -> bool:
         profile = self._device.load()

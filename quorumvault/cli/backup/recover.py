@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import typer
 
-from quorumvault._io.state_file import StateFile
+from quorumvault._internal import SavedState
 from quorumvault.backup.errors import (
     AlreadyEnabled,
     BackupError,
@@ -269,4 +269,4 @@ def _warn_of_digits_in(storage: Path | None, digits_file: str | None) -> None:
 
 def _can_repeat(session: Session) -> bool:
     """Whether a guess of this device is unfinished, so that the same password can repeat it."""
-    return StateFile(session.profile / VAULT_FILE).load().has_open_attempt
+    return SavedState(session.profile / VAULT_FILE).has_open_attempt()

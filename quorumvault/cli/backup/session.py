@@ -17,7 +17,7 @@ import msgspec
 import typer
 
 from quorumvault._constants import DEFAULT_TIMEOUT_S
-from quorumvault._io.state_file import StateFile
+from quorumvault._internal import SavedState
 from quorumvault.backup.client import Backup
 from quorumvault.backup.errors import BackupError, Cancelled, Damaged, NotEnabled
 from quorumvault.backup.key.changes import FINISH_SWITCH
@@ -445,9 +445,9 @@ def _for_account(
         if now.account == settings.account:  # the account is already saved
             return open_vault(state)
         if now.account is not None:
-            file = StateFile(state)
+            file = SavedState(state)
             with file.locked():
-                if file.load().has_open_registration:
+                if file.has_open_registration():
                     raise Refused(
                         f"an unfinished registration belongs to the account {now.account}: use"
                         " that account, or another --profile",

@@ -15,9 +15,7 @@ from typing import TYPE_CHECKING, NoReturn
 import msgspec
 import typer
 
-from quorumvault._protocol.confirmation import Confirmation
-from quorumvault._protocol.password import password_bytes
-from quorumvault._protocol.record import was_used
+from quorumvault._internal import Confirmation, password_bytes, was_used
 from quorumvault.cli.exits import Exit, Failure, failing
 from quorumvault.cli.options import TextFormat
 from quorumvault.cli.output import print_json
@@ -42,8 +40,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from quorumvault._protocol.record import RecordStatus
-    from quorumvault._protocol.registration import Registered
+    from quorumvault import RecordStatus, Registered
     from quorumvault.cli.options import RecordOptions
     from quorumvault.cli.vault_access import VaultAccess
 

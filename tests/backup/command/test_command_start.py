@@ -12,7 +12,7 @@ from tests.support import ROOT
 
 NOT_FOR_A_FOLDER = {
     *("aiohttp", "asyncio", "fsspec", "jwt", "lmdb", "pkcs11", "prometheus_client", "ssl"),
-    *("rich.progress", "zxcvbn", "quorumvault._protocol.session", "quorumvault.connection"),
+    *("rich.progress", "zxcvbn", "quorumvault._io.runner", "quorumvault.connection"),
     *("quorumvault.vault", "quorumvault.storage.remote"),
     *("chaos", "cluster", "hsm", "node"),
 }

@@ -10,13 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from quorumvault._protocol.confirmed_status import confirmed_status
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
 from quorumvault.backup.key.key_store import FileKeyStore
@@ -25,7 +23,7 @@ from quorumvault.conformance.vault import HonestVault
 from quorumvault.storage.client import Storage
 from quorumvault_engines import durable_file
 from tests.support.sdk.client import Client, Killed
-from tests.support.sdk.python_flows import PythonFlows
+from tests.support.sdk.rust_core import PythonCore
 
 PASSWORD = "cobalt ferry underneath nine"
 OTHER_PASSWORD = "amber violin seventeen harbours"
@@ -112,7 +110,7 @@ class FlowVault:
         return self._client.status()
 
     def _confirmed_status(self, confirmation, _timeout_s=None):
-        return PythonFlows(self._client).run(partial(confirmed_status, confirmation=confirmation))
+        return PythonCore(self._client).confirmed_status(confirmation)
 
     def delete(self, *, only=None):
         self._client.delete(only)

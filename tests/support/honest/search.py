@@ -13,7 +13,6 @@ from functools import partial
 
 from cluster.state_machine.commands import Charge
 from quorumvault import errors
-from quorumvault._io.state_file import StateFile
 from quorumvault.backup import Backup
 from quorumvault.conformance.vault import SEATS
 from quorumvault.conformance.wire import Call, Reply
@@ -21,6 +20,7 @@ from tests.support.honest.judge import Facts, Judge
 from tests.support.honest.vault import SignInVault
 from tests.support.sdk.client import Client
 from tests.support.sdk.effects import Fault, Killed
+from tests.support.sdk.state_format import StateFile
 from tests.support.seeded_runs.accounts import KEY, Passwords, templates
 from tests.support.seeded_runs.app import (
     DAY_S,

@@ -1,7 +1,6 @@
 """A phone that calls `HonestVault` in virtual time, and whose every effect can be made to fail.
 
-Its calls run in the Python SDK's flows or in the Rust core. The tests in `tests/sdk` run with
-both, so a rule that is changed in one client alone fails a test.
+Its calls run in the core, which is used either as the Python SDK or as an SDK for apps uses it.
 """
 
 from __future__ import annotations
@@ -10,17 +9,18 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, Literal
 
 from cluster.state_machine.restore import restored
-from quorumvault._io.state_file import StateFile
 from quorumvault._protocol.nodes import Endpoint
-from quorumvault._protocol.state import State
 from quorumvault.conformance.vault import SEATS, HonestVault
 from quorumvault.conformance.wire import Reply
 from tests.support.sdk.effects import DEADLINE_S, EffectError, Killed
-from tests.support.sdk.python_flows import PythonFlows
+from tests.support.sdk.rust_core import PythonCore
+from tests.support.sdk.state import State
+from tests.support.sdk.state_format import StateFile
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from quorumvault_engines._engines import CoreMemory
     from tests.support.sdk.effects import Fault
 
 __all__ = ["Client", "Killed", "restore"]
@@ -43,7 +43,10 @@ class Client:
         kill_at, kill_before: the next call is killed before or after its effect with this number.
         fault: what goes wrong in the next call.
         pinned: the app has a complete connection file, and its host can race connections.
-            Otherwise Python knows no seats, and the core sees no certificates, as in a browser.
+            Otherwise Python knows no seats, and an app sees no certificates, as in a browser.
+        certifies_seats: the certificates that Python sees name the seats.
+        memory: what the process keeps between calls. By default, each call is a new process.
+        is_volatile: the core is told that the state does not outlive the process.
         nfd_guess: the setting of the current vault. The previous one has it on.
         has_keys: the app has the signing keys of the current vault.
         has_opaque_key: a pinned app has the OPAQUE key too, and so skips `GET /v1/vault`.
@@ -68,8 +71,11 @@ class Client:
     timeout_s: float = DEADLINE_S
     previous: HonestVault | None = None
     date_offset_s: float = 0
+    certifies_seats: bool = False
+    memory: CoreMemory | None = None
+    is_volatile: bool = False
 
-    implementation: ClassVar[type] = PythonFlows
+    implementation: ClassVar[type] = PythonCore
 
     def __post_init__(self) -> None:
         self.store = StateFile(self.path)
@@ -146,7 +152,7 @@ class Client:
         """The order in which requests that leave together are answered."""
         return endpoints
 
-    # ------------------------------------------------------------ for the two implementations
+    # ------------------------------------------------------------ for the hosts of the core
 
     def perform(self, kind: str, work=lambda: None):
         """Perform an effect; raises Killed or EffectError if the test has asked for that."""

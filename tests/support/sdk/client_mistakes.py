@@ -1,7 +1,7 @@
-"""For each scenario of the conformance test, the SDK with the mistake that it must find.
+"""For each scenario of the conformance test, a client with the mistake that it must find.
 
-A row has the scenario, words of the report, and edits: a function of the SDK, a text in it, and
-what replaces the text.
+A row has the scenario, words of the report, and edits: a function of the released client,
+a text in it, and what replaces the text.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import types
 
 
 def apply(monkeypatch, name: str, old: str, new: str) -> None:
-    function = pkgutil.resolve_name(f"quorumvault.{name}")
+    function = pkgutil.resolve_name(f"released_sdk.{name}")
     source = textwrap.dedent(inspect.getsource(function))
     assert old in source, f"{name} has changed: renew this mistake"
     module = compile(source.replace(old, new), name, "exec")

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import copy
 import os
 
+import msgspec
 import pytest
 
 from cluster.state_machine.commands import Charge
 from quorumvault import errors
+from quorumvault._protocol.sealing import open_proof_seed
 from quorumvault.conformance.vault import SEATS, HonestVault
+from quorumvault.conformance.wire import Reply
+from quorumvault_engines._engines import opaque_login_finish, opaque_login_start
+from quorumvault_engines.api import AttemptAnswer, decode
+from quorumvault_engines.encoding import b64u_encode
 from tests.support.sdk.client import Client
 
 KEY = b"k" * 32
@@ -78,3 +85,21 @@ def save_a_proof(phone):
 
 def name_a_future_era(vault, liars):
     serve(vault, liars, attempt=lambda answer: answer().but(era=vault.era + 1))
+
+
+def error_for(status, body, step="record"):
+    """The error of a login in which the only node gives this response to that step."""
+    phone = Client(HonestVault(), None, nodes=(1,), is_volatile=step == "record")
+    serve(phone.vault, **{step: lambda _: Reply(status, body)})
+    return fail(errors.VaultError, phone.recover)
+
+
+def secrets_of(vault, password):
+    """The export key and the proof key's seed of the active registration. It costs no guess."""
+    other = copy.copy(vault)
+    other.calls, other.interfere = [], None
+    state, ke1 = opaque_login_start(password)
+    body = msgspec.json.encode({"ke1": b64u_encode(ke1)})
+    answer = decode(AttemptAnswer, other.serve(1, "POST", "/v1/attempts", body).body)
+    export_key, _ = opaque_login_finish(state, password, answer.ke2, hazmat_identity_ksf=True)
+    return export_key, open_proof_seed(export_key, answer.registration_id, answer.proof_box)

@@ -1,39 +1,24 @@
-"""Runs one call of a `Client` in the Rust core, and gives the result the Python SDK's types."""
+"""Runs one call of a `Client` in the core, in virtual time, with the Python SDK's results."""
 
 from __future__ import annotations
 
 import functools
 import ssl
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from urllib.parse import urlsplit
 
 import msgspec
 
 from cluster.transport.certificates import create_authority, issue, node_uri
-from quorumvault import RecordStatus, Registered, errors
-from quorumvault._protocol.effect import Race
-from quorumvault._protocol.session import log
-from quorumvault._protocol.state_format import decode_state, encode_state
-from quorumvault_engines.api import Receipt
+from quorumvault import errors
+from quorumvault._io.messages import Race
+from quorumvault._log import log
+from quorumvault._protocol import core
+from quorumvault_engines._engines import CoreCall, CoreMemory
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
-from tests.support.sdk.core_library import invoke
 from tests.support.sdk.effects import EffectError
+from tests.support.sdk.state_format import decode_state, encode_state
 
-ERRORS = {
-    "exhausted": errors.Exhausted,
-    "locked": errors.Locked,
-    "not-registered": errors.NotRegistered,
-    "superseded": errors.Superseded,
-    "conflict": errors.Conflict,
-    "unfinished": errors.Unfinished,
-    "denied": errors.Denied,
-    "sign-in-required": errors.SignInRequired,
-    "refused": errors.Refused,
-    "rollback-detected": errors.RollbackDetected,
-    "tampered": errors.Tampered,
-    "device": errors.DeviceError,
-    "internal": errors.VaultError,
-}
 NONSENSE = {
     "load": {"type": "loaded", "state": "\0\0\0"},
     "token": {"type": "token", "token": ""},
@@ -62,6 +47,10 @@ class Running:
 
 
 class RustCore:
+    """Uses the core as the SDKs for apps do. Unless it is pinned, it sees no certificates."""
+
+    may_be_repeated: bool | None = None
+
     def __init__(self, client) -> None:
         self.client = client
         self.running: list[Running] = []
@@ -69,10 +58,16 @@ class RustCore:
 
     def register(self, password, key, replace):
         key = key and b64u_encode(key)
-        return self._run("register", password=password.decode(), backup_key=key, replace=replace)
+        return self._run(
+            "register", password=core.typed_password(password), backup_key=key, replace=replace
+        )
 
     def change_password(self, old, new):
-        return self._run("change-password", password=old.decode(), new_password=new.decode())
+        return self._run(
+            "change-password",
+            password=core.typed_password(old),
+            new_password=core.typed_password(new),
+        )
 
     def resume(self):
         return self._run("resume-registration")
@@ -81,11 +76,14 @@ class RustCore:
         return self._run("abandon-registration")
 
     def recover(self, password):
-        typed = password if isinstance(password, str) else password.decode("ascii")
-        return self._run("recover", password=typed)
+        return self._run("recover", password=core.typed_password(password))
 
     def status(self):
         return self._run("status")
+
+    def confirmed_status(self, confirmation):
+        status, confirmation.was_missed = self._run("confirmed-status", **asdict(confirmation))
+        return status
 
     def delete(self, only):
         return self._run("delete", only=only and b64u_encode(only))
@@ -98,13 +96,14 @@ class RustCore:
         task = {
             "timeout_ms": client.timeout_s * 1000,
             "connection": self._connection(),
+            "volatile": client.is_volatile,
             "operation": {"type": operation, **arguments},
         }
-        handle, finished = invoke("start", task=task)[0]["handle"], {}
+        call, finished = CoreCall(msgspec.json.encode(task), client.memory or CoreMemory()), {}
         try:
             while True:
                 clocks = {"now_ms": round(client.now * 1000, 3), "date_ms": client.date_s * 1000}
-                step, _ = invoke("step", handle=handle, input=clocks | finished)
+                step = msgspec.json.decode(call.step(msgspec.json.encode(clocks | finished)))
                 for warning in step["warnings"]:
                     log.warning("%s", warning)
                 if step["error"]:
@@ -114,7 +113,7 @@ class RustCore:
                 self._start_and_cancel(step)
                 finished = self._finish_one()
         finally:
-            invoke("close", handle=handle)
+            call.close()
 
     def _connection(self) -> dict:
         vaults = {"current": self.client.vault, "previous": self.client.previous}
@@ -191,14 +190,13 @@ class RustCore:
             case "stretch":
                 return {"type": "stretched", "output": effect["input"]}
             case "load":
-                text = store._read() if store.durable else encode_state(store.load())
-                return {"type": "loaded", "state": text if text is None else text.decode()}
+                return {"type": "loaded", "state": store.read()}
             case "save":
                 state = decode_state(effect["state"].encode())
-                assert encode_state(state).decode() == effect["state"], "Python writes it otherwise"
-                store.save(state)
+                assert encode_state(state).decode() == effect["state"], "its layout has changed"
+                store.write(effect["state"])
             case "remove":
-                store.remove(force=True)
+                store.erase(effect["state"])
         return {"type": "done"}
 
     def _end_unsent(self, effect: dict, cause: str, after_s: float) -> dict | None:
@@ -238,7 +236,8 @@ class RustCore:
         seat = client.leads_to(client.nodes[endpoint_of(effect)])
         result = {
             "type": "answer",
-            "certificate": certificate(vault.cluster_id, vault.replaced.get(seat, seat), seat),
+            "certificate": self._certificate(vault, seat),
+            "may_be_repeated": self.may_be_repeated,
             "status": reply.status,
             "body": reply.body.decode(errors="replace"),
             "retry_after": None if reply.retry_after is None else str(int(reply.retry_after)),
@@ -248,6 +247,29 @@ class RustCore:
         self.running.append(Running(effect, client.now + reply.delay_s, result=result))
         return None
 
+    def _certificate(self, vault, seat: int) -> str:
+        return certificate(vault.cluster_id, vault.replaced.get(seat, seat), seat)
+
+
+class PythonCore(RustCore):
+    """Uses the core as the Python SDK does. Unless it is pinned, it knows no seat in advance."""
+
+    may_be_repeated = False
+
+    def register(self, password, key, replace):
+        return super().register(password, key, "same" if replace == "own" else replace)
+
+    def _describe(self, vault) -> dict:
+        described = super()._describe(vault) | {"ca_pem": authority().cert_pem.decode()}
+        for each, node in zip(described["endpoints"], self.client.nodes, strict=True):
+            named = self.client.endpoint(node)
+            each.update(node=named.node, seat=named.seat)
+        return described
+
+    def _certificate(self, vault, seat: int) -> str:
+        named_seat = seat if self.client.certifies_seats else None
+        return certificate(vault.cluster_id, vault.replaced.get(seat, seat), named_seat)
+
 
 @functools.cache
 def authority():
@@ -255,7 +277,7 @@ def authority():
 
 
 @functools.cache
-def certificate(cluster_id, node: int, seat: int) -> str:
+def certificate(cluster_id, node: int, seat: int | None) -> str:
     uri = node_uri(cluster_id, node)
     issued = issue(
         authority(), uri=uri, hosts=["node"], days=1, server=True, client=False, seat=seat
@@ -264,46 +286,27 @@ def certificate(cluster_id, node: int, seat: int) -> str:
 
 
 def endpoint_of(send: dict) -> int:
-    return urlsplit(send["url"]).port - 1
+    return send["endpoint"]
 
 
 def error_of(found: dict) -> Exception:
-    match found["kind"]:
-        case "token-failed":  # Python raises the exception of the token function
-            error = EffectError("fail")
-            error.add_note(found["message"])
-            return error
-        case "wrong-password":
-            facts = {name: found[name] for name in ("remaining", "verified", "counted")}
-            error = errors.WrongPassword(**facts)
-        case "already-registered":
-            error = errors.AlreadyRegistered(b64u_decode(found["registration_id"]))
-        case "unavailable":
-            wait_s = found["retry_after_ms"] and found["retry_after_ms"] / 1000
-            error = errors.Unavailable("", reason=found["reason"], charged="no", retry_after=wait_s)
-            error.obstacle = found.get("obstacle")
-        case "state":
-            error = errors.StateFileError("", reason=found["reason"])
-        case kind:
-            error = (errors.OtherAccount if found.get("other_account") else ERRORS[kind])("")
-    error.args, error.charged, error.node = (found["message"],), found["charged"], found["node"]
-    return error
+    if found["kind"] == "token-failed":  # Python raises the exception of the token function
+        error = EffectError("fail")
+        error.add_note(found["message"])
+        return error
+    return core.error_of(found)
 
 
 def result_of(found: dict):
-    def binary(name: str) -> bytes | None:
-        return found[name] and b64u_decode(found[name])
-
-    match found.pop("type"):
+    match found["type"]:
         case "registered":
-            confirmed, doubts = found["confirmed"], tuple(found["doubts"])
-            return Registered(binary("registration_id"), binary("backup_key"), confirmed, doubts)
+            return core.registered_of(found)
         case "recovered":
-            return binary("backup_key")
+            return b64u_decode(found["backup_key"])
         case "abandoned":
             return found["existed"]
         case "status":
-            ids = {name: binary(name) for name in ("registration_id", "pending", "moved_from")}
-            receipt = msgspec.convert(found["receipt"], Receipt)
-            return RecordStatus(**found | ids | {"receipt": receipt})
+            return core.status_of(found)
+        case "confirmed-status":
+            return core.status_of(found["status"]), found["was_missed"]
     return None

@@ -13,13 +13,14 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from cluster.transport.certificates import create_authority
 from quorumvault import Vault
-from quorumvault._io.runner import FlowRunner
-from quorumvault._protocol.session import Session
+from quorumvault._io.runner import Runner
 from quorumvault.conformance.listeners import Listeners
 from quorumvault.conformance.vault import HonestVault
 from quorumvault.conformance.wire import problem
 
 KEY = b"k" * 32
+LOCK_POLL_S = 0.03
+"""The longest pause between two tries to lock the state."""
 
 
 def open_vault(served, *, kind=Vault, **arguments):
@@ -36,12 +37,12 @@ def lose_attempts(call, answer):
 
 def skip_argon2(monkeypatch) -> None:
     """Give every client in this process `hazmat_identity_ksf`; commands have no such option."""
-    init = Session.__init__
+    init = Runner.__init__
 
     def without(*arguments, **options):
-        init(*arguments, **options | {"hazmat_identity_ksf": True})
+        init(*arguments, **options | {"skips_argon2": True})
 
-    monkeypatch.setattr(Session, "__init__", without)
+    monkeypatch.setattr(Runner, "__init__", without)
 
 
 def skip_pauses(monkeypatch) -> None:
@@ -49,13 +50,42 @@ def skip_pauses(monkeypatch) -> None:
 
     So a test of a call that fails needs no short deadline, which a busy machine would miss.
     """
+    wait = Runner._wait
 
-    async def pause(runner, seconds):
-        runner.skipped_s = getattr(runner, "skipped_s", 0) + seconds
-        now = time.monotonic()
-        return now if now + runner.skipped_s < runner._deadline else None
+    def now(runner):
+        return time.monotonic() + getattr(runner._storage._file, "skipped_s", 0)
 
-    monkeypatch.setattr(FlowRunner, "_pause", pause)
+    async def wait_only_for_work(runner, seconds):
+        if not runner._running and seconds > LOCK_POLL_S:
+            runner._storage._file.skipped_s = now(runner) + seconds - time.monotonic()
+            seconds = 0
+        await wait(runner, seconds)
+
+    monkeypatch.setattr(Runner, "_now", now)
+    monkeypatch.setattr(Runner, "_wait", wait_only_for_work)
+
+
+def set_patience(monkeypatch, seconds: float) -> None:
+    """Clients in this process wait this long for a node before they also ask another one."""
+    _set_timers(monkeypatch, seconds, lambda kind, ms: kind == "send" and ms <= 12_000)
+
+
+def set_storage_time(monkeypatch, seconds: float) -> None:
+    """Clients in this process give a storage this long in place of 5 s."""
+    _set_timers(monkeypatch, seconds, lambda kind, ms: kind in {"load", "save"} and ms == 5_000)
+    monkeypatch.setattr("quorumvault._io.storage.UNLOCK_S", seconds)
+
+
+def _set_timers(monkeypatch, seconds: float, is_meant) -> None:
+    start = Runner._start
+
+    def start_otherwise(runner, effect, now):
+        kinds = (each["type"] for each, _ in runner._running.values())
+        if effect["type"] == "sleep" and any(is_meant(kind, effect["ms"]) for kind in kinds):
+            effect["ms"] = 1000 * seconds
+        start(runner, effect, now)
+
+    monkeypatch.setattr(Runner, "_start", start_otherwise)
 
 
 class Served(Listeners):

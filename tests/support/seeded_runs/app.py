@@ -18,14 +18,13 @@ from typing import Self
 from unittest import mock
 
 from quorumvault import errors
-from quorumvault._io.state_file import StateFile
-from quorumvault._protocol import open_attempts
 from quorumvault.backup import Backup, BackupError
 from quorumvault.backup.key import verifier
 from quorumvault.conformance.vault import HonestVault
 from tests.support.backup.phones import BackupUser, FlowVault
 from tests.support.sdk.client import Client
 from tests.support.sdk.effects import EffectError, Killed
+from tests.support.sdk.state_format import StateFile
 from tests.support.seeded_runs.verdict import Verdict
 
 HOUR_S, DAY_S = 3600, 86_400
@@ -126,7 +125,6 @@ class App(abc.ABC):
     repeats: int
 
     def __init__(self, seed: int, implementation: type) -> None:
-        open_attempts._used_up.clear()  # all runs begin with the same registration
         self.seed, self.implementation = seed, implementation
         self.random = random.Random(seed)
         self.trace: list[str] = []

@@ -7,11 +7,10 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable
 
-from tests.support.sdk.python_flows import PythonFlows
-from tests.support.sdk.rust_core import RustCore
+from tests.support.sdk.rust_core import PythonCore, RustCore
 from tests.support.seeded_runs.app import App
 
-CLIENTS = {"python": PythonFlows, "core": RustCore}
+CLIENTS = {"python": PythonCore, "core": RustCore}
 
 
 def seed_range(text: str) -> range:

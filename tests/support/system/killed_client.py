@@ -3,7 +3,7 @@
     python -m tests.support.system.killed_client '{"connection": …, "account": …, "state_file": …,
         "call": "register", "password": …, "backup_key": hex, "die_after": 3}'
 
-A step is one effect of the SDK's core (requests sent and answered, a file saved, Argon2 done); the
+A step is one effect of the SDK's core (a request answered, a file saved, Argon2 done); the
 process ends when the step is done, before the core gets the result. When the call ends before, the
 exit code is 0 and the number of steps that it took is on stdout.
 """
@@ -17,14 +17,14 @@ import sys
 from typing import Any
 
 from quorumvault import Vault
-from quorumvault._io.runner import FlowRunner
+from quorumvault._io.runner import Runner
 
 
 def main(order: dict[str, Any]) -> None:
     steps = 0
-    perform = FlowRunner._perform
+    perform = Runner._perform
 
-    async def counted(self: FlowRunner, effect: Any) -> Any:
+    async def counted(self: Runner, effect: Any) -> Any:
         nonlocal steps
         result = await perform(self, effect)
         steps += 1
@@ -32,7 +32,7 @@ def main(order: dict[str, Any]) -> None:
             os.kill(os.getpid(), signal.SIGKILL)
         return result
 
-    FlowRunner._perform = counted  # type: ignore[method-assign]
+    Runner._perform = counted  # type: ignore[method-assign]
     with Vault.from_connection(
         order["connection"],
         order["account"],

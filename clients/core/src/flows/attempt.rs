@@ -118,7 +118,7 @@ pub(super) async fn try_password(
         (attempt.charged, attempt.typing.used_at) = (Charged::Yes, session.host.date_s());
         attempt.typing.tries.push(Try {
             node: source.node,
-            seat: Some(source.seat),
+            seat: source.seat,
             era: value.era,
             remaining: value.guesses_remaining,
             verified: value.verified,
@@ -126,8 +126,9 @@ pub(super) async fn try_password(
         session.state.attempt = Some(attempt.clone());
         let tries = &attempt.typing.tries;
         if tries.len() >= if may_drop(tries) { 2 } else { 3 } {
-            drop_wrong_one(&mut session.state, tries);
-            return Err(wrong_password(value.guesses_remaining, value.verified, 1));
+            drop_wrong_one(session, tries);
+            let verified = value.verified && tries.iter().all(|each| each.seat.is_some());
+            return Err(wrong_password(value.guesses_remaining, verified, 1));
         }
         session.save(session.state.clone(), TRY_NOT_SAVED).await?;
     }
@@ -140,7 +141,7 @@ fn probably_wrong(session: &mut Session, attempt: &OpenAttempt, error: Error) ->
         return error;
     };
     if session.nodes.other_seats(&tried_seats(attempt)).is_empty() {
-        drop_wrong_one(&mut session.state, tries);
+        drop_wrong_one(session, tries);
     }
     wrong_password(last.remaining, false, 1).and("No second data center has confirmed that")
 }
@@ -162,7 +163,8 @@ fn may_drop(tries: &[Try]) -> bool {
 }
 
 /// Drops the current attempt, whose password has opened no answer, unless it may be needed.
-fn drop_wrong_one(state: &mut State, tries: &[Try]) {
+fn drop_wrong_one(session: &mut Session, tries: &[Try]) {
+    let state = &mut session.state;
     if may_drop(tries) {
         state.attempt = None;
     }
@@ -171,6 +173,9 @@ fn drop_wrong_one(state: &mut State, tries: &[Try]) {
         let era = tries.iter().map(|each| each.era).min();
         let earlier = &mut state.earlier_attempts;
         earlier.retain(|each| each.opened.iter().all(|proof| Some(proof.era) >= era));
+    } else {
+        let memory = &session.caller.memory;
+        memory.note_used_up(session.account.registration_id, session.clock());
     }
 }
 
@@ -213,7 +218,8 @@ async fn send(session: &mut Session, attempt: &OpenAttempt) -> Result<Attempted>
     let nodes = &mut session.nodes;
     if let Some(unconfirmed) = &session.state.unconfirmed {
         // A login in any other data center confirms the registration.
-        for endpoint in nodes.select(|node| unconfirmed.seats.contains(&node.endpoint.seat)) {
+        let has_started = |seat| unconfirmed.seats.contains(&seat);
+        for endpoint in nodes.select(|node| node.seat.is_some_and(has_started)) {
             nodes.ask_last(endpoint);
         }
     }
@@ -230,18 +236,27 @@ async fn send(session: &mut Session, attempt: &OpenAttempt) -> Result<Attempted>
     let mut waits = OTHER_DEVICE_WAITS_MS.into_iter();
     let answer = loop {
         let result = any_node.ask(session, &request).await;
-        let may_pass = result
-            .as_ref()
-            .is_err_and(|error| matches!(error.kind, ErrorKind::Exhausted | ErrorKind::Superseded));
+        let may_pass = match result.as_ref().map_err(|error| &error.kind) {
+            Err(ErrorKind::Exhausted) => {
+                let memory = &session.caller.memory;
+                !memory.was_just_used_up(session.account.registration_id, session.clock())
+            }
+            other => matches!(other, Err(ErrorKind::Superseded)),
+        };
         match waits.next() {
             Some(wait) if may_pass && session.host.sleep(wait).await? => {}
             _ => break result?,
         }
     };
-    session.check_with(&answer, &|answer: &AttemptAnswer| {
+    let checked = session.check_with(&answer, &|answer: &AttemptAnswer| {
         (crypto::attempt_id(&answer.record_id, &ke1) != Ok(answer.attempt_id))
             .then_some("gave an attempt id that does not match the request")
-    })
+    })?;
+    // A volatile attempt stays under the id by which the next call will look for it.
+    if !session.caller.is_volatile() || session.account.registration_id.is_none() {
+        session.account.registration_id = Some(checked.value.registration_id);
+    }
+    Ok(checked)
 }
 
 /// Opens KE2; none if the password is wrong, or a node is faulty.

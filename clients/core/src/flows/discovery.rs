@@ -49,7 +49,8 @@ pub(super) async fn discover_and_send(
     if session.nodes.len() < seats {
         return Err(too_few_seats(session.nodes.len(), seats));
     }
-    if session.is_pinned() && session.phase() == Phase::Unreached {
+    if session.is_pinned() && session.phase() == Phase::Unreached && !session.nodes.has_connection()
+    {
         let mut connect = get_info();
         connect.connect_only = true;
         let mut round = Round::new(session, &connect);
@@ -121,6 +122,12 @@ pub(super) async fn describe(session: &mut Session, seats: usize) -> Result<()> 
         return Ok(());
     }
     let mut round = Round::new(session, &get_info());
+    let result = describe_in_rounds(session, &mut round, seats).await;
+    round.close(session);
+    result
+}
+
+async fn describe_in_rounds(session: &mut Session, round: &mut Round, seats: usize) -> Result<()> {
     loop {
         if !session.is_pinned() {
             round
@@ -137,7 +144,6 @@ pub(super) async fn describe(session: &mut Session, seats: usize) -> Result<()> 
             learn(session, verdict)?;
         }
         if session.known_seats() >= seats {
-            round.close(session);
             return Ok(());
         }
         if session.nodes.unknown().is_empty() {
@@ -150,7 +156,7 @@ pub(super) async fn describe(session: &mut Session, seats: usize) -> Result<()> 
 /// Identifies the answering node by the pins or by asking it; returns whether that worked.
 pub(super) async fn is_identified(session: &mut Session, source: &Source) -> Result<bool> {
     let node = &session.nodes[source.endpoint];
-    if session.is_pinned() && source.seat == node.endpoint.seat {
+    if session.is_pinned() && source.seat == node.seat {
         return Ok(true);
     }
     if node.info.is_none() && !node.distrusted {

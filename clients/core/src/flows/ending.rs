@@ -18,6 +18,9 @@ pub(super) async fn end<T>(session: &mut Session, mut result: Result<T>) -> Resu
         }
     }
     agreement::confirm_restore(session).await;
+    if matches!(&result, Err(error) if error.kind == ErrorKind::Tampered) {
+        session.distrust_descriptions();
+    }
     if session.has_unsaved_changes() {
         // A failure here must not hide the outcome; the next call can go on from the older state.
         let otherwise = "The result of the call holds; the state does not know it yet";

@@ -231,11 +231,22 @@ impl Seats {
         request: &Request,
         read: Reader<'_>,
     ) -> Result<usize> {
-        let mut number = 1;
         let mut round = self
             .ahead
             .take()
             .unwrap_or_else(|| Round::new(session, request));
+        let result = self.poll_in_rounds(session, &mut round, read).await;
+        round.close(session);
+        result
+    }
+
+    async fn poll_in_rounds(
+        &mut self,
+        session: &mut Session,
+        round: &mut Round,
+        read: Reader<'_>,
+    ) -> Result<usize> {
+        let mut number = 1;
         loop {
             discover(session, self.rounds.map_or(self.count.min(MAJORITY), |_| 1)).await?;
             let end = End::of_round(Some(number) == self.rounds);
@@ -246,27 +257,58 @@ impl Seats {
                         .one_per_seat(session.host.now(), &self.answered)
                 };
                 let missing = self.count - self.answered.len();
-                match next_response(session, &mut round, &candidates, missing, end).await? {
-                    Some(Verdict::Answer(answer)) => {
-                        let is_independent = |each| answer.source.is_independent_of(each);
-                        if is_identified(session, &answer.source).await?
-                            && self.answered.iter().all(is_independent)
-                        {
-                            read(session, &answer)?;
-                            self.answered.push(answer.source);
-                        }
-                    }
+                match next_response(session, round, &candidates, missing, end).await? {
+                    Some(Verdict::Answer(answer)) => self.add(session, answer, read).await?,
                     Some(Verdict::Refusal(refusal)) => self.add_refusal(session, refusal)?,
                     _ => break,
                 }
             }
             if self.answered.len() >= self.count || Some(number) == self.rounds {
-                round.close(session);
+                self.check_tables(session)?;
                 return Ok(self.answered.len());
             }
             round.pause(session).await?;
             number += 1;
         }
+    }
+
+    /// Reads an answer if it is from a further data center.
+    async fn add(
+        &mut self,
+        session: &mut Session,
+        mut answer: Answer,
+        read: Reader<'_>,
+    ) -> Result<()> {
+        if !is_identified(session, &answer.source).await? {
+            return Ok(());
+        }
+        let source = &mut answer.source;
+        if !source.certified {
+            source.seat = session.nodes[source.endpoint].seat;
+        }
+        if self
+            .answered
+            .iter()
+            .all(|each| source.is_independent_of(each))
+        {
+            read(session, &answer)?;
+            self.answered.push(answer.source);
+        }
+        Ok(())
+    }
+
+    /// All nodes that have answered must confirm a seat that no pin or certificate names (I6).
+    fn check_tables(&self, session: &Session) -> Result<()> {
+        for source in self.answered.iter().filter(|_| !session.is_pinned()) {
+            let info = session.nodes[source.endpoint].info.as_ref();
+            let mut uncertified = self.answered.iter().filter(|each| !each.certified);
+            if uncertified.any(|each| info.and_then(|it| it.seat_of(each.node)) != each.seat) {
+                let what = "disagrees with the others on which node is in which data center; no \
+                            answer was used";
+                return Err(session.tampered(source, what));
+            }
+        }
+        Ok(())
     }
 
     fn add_refusal(&mut self, session: &mut Session, refusal: Refusal) -> Result<()> {

@@ -1,5 +1,4 @@
-//! The operations, as `async` functions on a [`Session`]. They follow docs/protocol/client.md (The order),
-//! and have the same parts as the Python SDK.
+//! The operations, as `async` functions on a [`Session`]. They follow docs/protocol/client.md (The order).
 
 mod agreement;
 mod attempt;
@@ -26,9 +25,10 @@ use crate::crypto::{self, MAX_BACKUP_KEY_BYTES};
 use crate::effect::VaultRole;
 use crate::error::{Error, ErrorKind, Result};
 use crate::host::{Host, Millis};
+use crate::memory::Memory;
 use crate::password::Password;
 use crate::password_check;
-use crate::session::Session;
+use crate::session::{Caller, Session};
 use crate::storage;
 use crate::task::{Operation, Outcome, Registered, Replace, Task};
 use crate::transport::Transport;
@@ -40,14 +40,19 @@ const DEFAULT_TIMEOUT_MS: f64 = 30_000.0;
 const MAX_TIMEOUT_MS: f64 = 86_400_000.0;
 
 /// Runs a whole call.
-pub(crate) async fn run(host: Host, task: Task) -> Result<Outcome> {
+pub(crate) async fn run(host: Host, task: Task, memory: Memory) -> Result<Outcome> {
     let timeout_ms = task.timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS);
     if !(1.0..=MAX_TIMEOUT_MS).contains(&timeout_ms) {
         return Err(ErrorKind::InvalidArgument.error("the timeout must be from 1 ms to 24 hours"));
     }
-    let _limit = host.limit(timeout_ms as Millis);
+    let _limit = host.limit((timeout_ms as Millis).saturating_sub(task.waited_ms));
+    let caller = Caller {
+        memory,
+        volatile: task.volatile,
+        timeout: timeout_ms as Millis,
+    };
     let mut account = None;
-    let result = perform(&host, task, &mut account).await;
+    let result = perform(&host, &caller, task, &mut account).await;
     match account {
         Some(mut account) => end(&mut account.new, result).await,
         None => result,
@@ -55,15 +60,21 @@ pub(crate) async fn run(host: Host, task: Task) -> Result<Outcome> {
 }
 
 /// Checks the arguments, and only then opens the account, which is left in `opened`.
-async fn perform(host: &Host, task: Task, opened: &mut Option<Account>) -> Result<Outcome> {
-    let account = async { Ok::<_, Error>(opened.insert(open(host, task.connection).await?)) };
+async fn perform(
+    host: &Host,
+    caller: &Caller,
+    task: Task,
+    opened: &mut Option<Account>,
+) -> Result<Outcome> {
+    let account =
+        async { Ok::<_, Error>(opened.insert(open(host, caller, task.connection).await?)) };
     Ok(match task.operation {
         Operation::Register {
             password,
             backup_key,
             replace,
         } => {
-            let password = Password::new(&password)?;
+            let password = Password::of(&password)?;
             let key = match backup_key {
                 Some(key) => checked_key(key)?,
                 None => crypto::random::<32>()?[..].into(),
@@ -71,14 +82,14 @@ async fn perform(host: &Host, task: Task, opened: &mut Option<Account>) -> Resul
             Outcome::Registered(register(account.await?, &password, &key, replace).await?)
         }
         Operation::Recover { password } => {
-            let password = Password::new(&password)?;
+            let password = Password::of(&password)?;
             Outcome::Recovered(account.await?.recover(&password).await?)
         }
         Operation::ChangePassword {
             password,
             new_password,
         } => {
-            let (old, new) = (Password::new(&password)?, Password::new(&new_password)?);
+            let (old, new) = (Password::of(&password)?, Password::of(&new_password)?);
             Outcome::Registered(account.await?.change_password(&old, &new).await?)
         }
         Operation::ResumeRegistration => {
@@ -89,6 +100,17 @@ async fn perform(host: &Host, task: Task, opened: &mut Option<Account>) -> Resul
             existed: account.await?.abandon().await?,
         },
         Operation::Status => Outcome::Status(account.await?.status().await?),
+        #[cfg(not(target_family = "wasm"))]
+        Operation::ConfirmedStatus {
+            required,
+            mut was_missed,
+        } => {
+            let status = account
+                .await?
+                .confirmed_status(required, &mut was_missed)
+                .await?;
+            Outcome::ConfirmedStatus { status, was_missed }
+        }
         Operation::Delete { only } => {
             let account = account.await?;
             name_checks(account).for_each(|check| check.destroys_key = true);
@@ -96,14 +118,14 @@ async fn perform(host: &Host, task: Task, opened: &mut Option<Account>) -> Resul
             Outcome::Deleted
         }
         Operation::RemoveState { force } => {
-            storage::remove(host, force).await?;
+            storage::remove(host, &caller.memory, force).await?;
             Outcome::StateRemoved
         }
         Operation::MakePasswordCheck {
             password,
             backup_key,
         } => {
-            let (password, key) = (Password::new(&password)?, checked_key(backup_key)?);
+            let (password, key) = (Password::of(&password)?, checked_key(backup_key)?);
             let check = password_check::make(host, &password, &key).await?;
             Outcome::PasswordCheck { check }
         }
@@ -112,7 +134,7 @@ async fn perform(host: &Host, task: Task, opened: &mut Option<Account>) -> Resul
             backup_key,
             check,
         } => {
-            let (password, key) = (Password::new(&password)?, checked_key(backup_key)?);
+            let (password, key) = (Password::of(&password)?, checked_key(backup_key)?);
             let matches = password_check::matches(host, &password, &key, &check).await?;
             Outcome::PasswordChecked { matches }
         }
@@ -154,7 +176,7 @@ fn checked_key(key: Secret) -> Result<Secret> {
 }
 
 /// Locks and reads the state, and makes a session for each vault.
-async fn open(host: &Host, connection: Option<Connection>) -> Result<Account> {
+async fn open(host: &Host, caller: &Caller, connection: Option<Connection>) -> Result<Account> {
     let connection = connection
         .ok_or_else(|| "this operation needs one".to_owned())
         .and_then(Connection::checked)
@@ -169,7 +191,7 @@ async fn open(host: &Host, connection: Option<Connection>) -> Result<Account> {
     let session = |vault, role, state| {
         let mut transport = Transport::new(host.clone(), vault, role, request_id.clone());
         transport.name_check.name.clone_from(&connection.account);
-        Session::new(host.clone(), transport, state)
+        Session::new(host.clone(), caller.clone(), transport, state)
     };
     let previous_state = state.previous.as_deref().cloned().unwrap_or_default();
     let previous = connection.previous;

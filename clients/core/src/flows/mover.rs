@@ -46,6 +46,10 @@ impl Mover<'_> {
 
     /// The session for a flow at the previous vault, whose result must then go to `leave_old`.
     pub fn enter_old(&mut self) -> &mut Session {
+        if self.old.outer.is_none() {
+            // The previous vault has only the time that the current one has left over.
+            self.old.limit = self.old.host.time_left();
+        }
         self.old.outer = Some(self.new.state.clone());
         self.old
     }
@@ -132,10 +136,10 @@ impl Mover<'_> {
             ..self.progress()
         });
         self.new.count_warning = None; // the moved key has all its guesses
+        self.new.state.recovered = Some(key_digest(&saved.registration_id, key)?);
         if !self.has_made_source() {
             // To replace another device's key still needs consent.
             self.new.state.registered = None;
-            self.new.state.recovered = Some(key_digest(&saved.registration_id, key)?);
         }
         // Otherwise the next login shows whether it opens.
         if registered.confirmed {
@@ -230,8 +234,10 @@ impl Mover<'_> {
     ///
     /// A login keeps its proof and its tries, because the call may yet fail and be repeated (I6).
     pub fn close_old(&mut self, progress: Move, is_login: bool) {
-        let state = &mut self.old.state;
-        state.retain_attempts(&|each| is_login && each.has_proof_or_tries());
+        let mut kept = self.old.state.clone();
+        kept.retain_attempts(&|each| is_login && each.has_proof_or_tries());
+        self.old.forget_attempts();
+        self.old.state = kept;
         self.new.state.previous = Some(Box::new(self.old.state.clone()));
         self.new.state.moving = Some(progress);
     }

@@ -60,7 +60,7 @@ fn sign_proof(session: &Session, right: &RightGuess) -> Result<Opened> {
     let seed = PROOF_BOX
         .open(&keys.export_key, &registration_id, &answer.proof_box)
         .ok_or_else(|| session.tampered(source, "gave a proof box that does not open"))?;
-    let message = crypto::proof_message(session.cluster_id(), &registration_id, era, &attempt_id)?;
+    let message = crypto::proof_message(session.cluster_id()?, &registration_id, era, &attempt_id)?;
     let proof = ProofBody {
         ke1: attempt.ke1,
         era,
@@ -110,7 +110,7 @@ pub(super) async fn send_or_explain(
         return Err(refusal);
     };
     if session.is_confirmed_by(records.len()) {
-        session.state.forget_attempts();
+        session.forget_attempts();
     }
     Err(cause)
 }
@@ -156,9 +156,10 @@ pub(super) fn open_key(
         })?;
     let is_own = session.state.registered == Some(registration_id);
     let digest = crypto::key_digest(&registration_id, &backup_key)?;
-    session.state.recovered = (!is_own).then_some(digest);
+    session.state.recovered = Some(digest);
     session.state.recovered_from = (!is_own).then_some(registration_id);
-    session.state.forget_attempts();
+    session.account.registration_id = Some(registration_id);
+    session.forget_attempts();
     session.state.attempt = Some(signed);
     Ok(Recovered {
         backup_key,
@@ -168,8 +169,11 @@ pub(super) fn open_key(
 
 /// A login that worked through a further data center confirms a registration.
 fn confirm_registration(session: &mut Session, source: &Source) {
+    let pinned = &session.nodes[source.endpoint].endpoint;
     let is_certain =
-        source.certified || session.nodes[source.endpoint].endpoint.node == source.node;
-    let unconfirmed = &mut session.state.unconfirmed;
-    unconfirmed.take_if(|each| is_certain && !each.seats.contains(&source.seat));
+        source.certified || (pinned.node, pinned.seat) == (Some(source.node), source.seat);
+    if let Some(seat) = source.seat.filter(|_| is_certain) {
+        let unconfirmed = &mut session.state.unconfirmed;
+        unconfirmed.take_if(|each| !each.seats.contains(&seat));
+    }
 }

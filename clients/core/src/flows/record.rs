@@ -25,14 +25,61 @@ pub(super) fn was_used(era: u64) -> bool {
 
 /// Reads the record at the nearest node.
 pub(super) async fn status(session: &mut Session) -> Result<Status> {
+    let record = read(session).await?;
+    Ok(describe(&session.state, &record))
+}
+
+/// As `status`, but returns the record as the node has shown it.
+pub(super) async fn read(session: &mut Session) -> Result<RecordAnswer> {
     discover(session, 1).await?;
     let answer = ask(session, &Request::get_record()).await?;
     let mut record: RecordAnswer = session.check(&answer)?.value;
     if unfinished_ones(&session.state, &record) != (false, false) {
         record = compare_content(session).await?;
     }
+    session.account.has_read_record = true;
     confirm_restore(session).await;
-    Ok(describe(&session.state, &record))
+    Ok(record)
+}
+
+/// A status whose state and registration two data centers show. A majority settles a dispute.
+///
+/// Unless the second one is `required`, its silence only sets `was_missed`, and gives a warning.
+#[cfg(not(target_family = "wasm"))]
+pub(super) async fn confirmed_status(
+    session: &mut Session,
+    required: bool,
+    was_missed: &mut bool,
+) -> Result<Status> {
+    use {super::agreement::agreed_record, crate::nodes::MAJORITY};
+
+    let first = status(session).await?;
+    let is_own = first.mine
+        || (first.registration_id.is_some()
+            && first.registration_id == session.state.recovered_from);
+    if *was_missed && is_own {
+        return Ok(first); // any other status would leave the key in the vault
+    }
+    let shown = if required {
+        read_at(session, session.nodes.len().min(2)).await?
+    } else {
+        read_at_two(session).await?
+    };
+    let facts = (first.state, first.registration_id);
+    if shown
+        .iter()
+        .any(|each| (each.state, each.registration_id) != facts)
+    {
+        let agreed = agreed_record(session, MAJORITY.min(session.nodes.len())).await?;
+        let agreed = describe(&session.state, &agreed);
+        return with_content_compared(session, agreed).await;
+    }
+    if shown.len() < 2 {
+        let warning = "No second data center has confirmed which key the vault has, if any";
+        session.host.warn(warning);
+        *was_missed = true;
+    }
+    Ok(first)
 }
 
 /// Checks a majority's status as `status` does: nodes without their HSMs agree on any content.
@@ -79,14 +126,21 @@ async fn compare_content(session: &mut Session) -> Result<RecordAnswer> {
 
 /// The record at so many data centers.
 pub(super) async fn status_at(session: &mut Session, count: usize) -> Result<Vec<Status>> {
+    let records = read_at(session, count).await?;
+    confirm_restore(session).await;
+    Ok(records
+        .iter()
+        .map(|each| describe(&session.state, each))
+        .collect())
+}
+
+async fn read_at(session: &mut Session, count: usize) -> Result<Vec<RecordAnswer>> {
     let mut seats = Seats::new(count);
     seats.confirmed_by = 2;
     let answers: Vec<Checked<RecordAnswer>> = seats
         .ask(session, &Request::get_record(), &|_| None)
         .await?;
-    confirm_restore(session).await;
-    let records = answers.iter().map(|each| &each.value);
-    Ok(records.map(|each| describe(&session.state, each)).collect())
+    Ok(answers.iter().map(|each| each.value).collect())
 }
 
 /// The record at two data centers, or at fewer if no more answer.
@@ -114,7 +168,9 @@ async fn try_to_read(
 ///
 /// A new device has nothing to compare. Silence and refusals are left for the attempt to handle.
 pub(super) async fn check_state(session: &mut Session) -> Result<Option<RecordAnswer>> {
-    if session.state.pins.record_id.is_none() && session.state.receipt().is_none() {
+    let has_unchecked_receipt =
+        session.state.receipt().is_some() && !session.account.has_read_record;
+    if session.state.pins.record_id.is_none() && !has_unchecked_receipt {
         return Ok(None);
     }
     let mut nearest = session.ready();
@@ -254,26 +310,18 @@ pub(super) async fn erase(
             }
         }
     }
-    let plain = format!("/v1/record?era={era}");
-    let mut path = match reason {
-        "" => plain.clone(),
-        _ => format!("{plain}&reason={reason}"),
+    let path = match reason {
+        "" => format!("/v1/record?era={era}"),
+        _ => format!("/v1/record?era={era}&reason={reason}"),
     };
-    let source = loop {
-        match send_deletion(session, &Request::new("DELETE", &path), era, confirm).await {
-            // Nodes before 0.3.0 know no reason.
-            Err(error) if error.kind == ErrorKind::Refused && path != plain => {
-                path.clone_from(&plain);
-            }
-            Err(error) if matches!(error.kind, ErrorKind::Unavailable { .. }) => {
-                return Err(error.and("The key may have been deleted"))
-            }
-            result => break result?,
-        }
-    };
+    let sent = send_deletion(session, &Request::new("DELETE", path), era, confirm).await;
+    let source = sent.map_err(|error| match error.kind {
+        ErrorKind::Unavailable { .. } => error.and("The key may have been deleted"),
+        _ => error,
+    })?;
+    session.forget_attempts();
     let state = &mut session.state;
-    state.forget_attempts();
-    (state.registration, state.unconfirmed) = (None, None);
+    (state.registration, state.unconfirmed, state.sealed) = (None, None, None);
     (state.registered, state.recovered, state.recovered_from) = (None, None, None);
     Ok(source.endpoint)
 }

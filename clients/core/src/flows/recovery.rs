@@ -12,17 +12,22 @@
 
 use super::attempt::{self, wrong_password, RightGuess};
 use super::discovery::discover;
-use super::{proof, record, saved_proof};
+use super::{proof, record, saved_proof, typed_password};
 use crate::device::DeviceCheck;
 use crate::error::{Charged, Error, ErrorKind, Result};
+use crate::host::Millis;
 use crate::password::Password;
 use crate::phase::Phase;
 use crate::session::Session;
 use crate::state::OpenAttempt;
 use crate::task::Recovered;
+use crate::wire::RecordAnswer;
 
-/// With fewer guesses left, the other Unicode form is not tried.
+/// With fewer guesses left, the other Unicode form is not tried. With no more than these, a call is
+/// refused if it has a short time limit and a volatile state.
 const LAST_GUESSES: u64 = 3;
+/// A call with a shorter time limit may well end before its proof on a slow link.
+const SHORT_LIMIT_MS: Millis = 10_000;
 
 /// Returns the backup key.
 pub(super) async fn recover(session: &mut Session, password: &Password) -> Result<Recovered> {
@@ -41,8 +46,15 @@ async fn log_in(
     password: &Password,
     device: DeviceCheck,
 ) -> Result<Recovered> {
-    let record = record::check_state(session).await?;
     let second = password.second(session.nfd_guess()).map(|form| &form[..]);
+    let record = if session.caller.is_volatile() {
+        Some(record::read(session).await?) // also shows that the token is valid
+    } else {
+        record::check_state(session).await?
+    };
+    if let (true, Some(record)) = (session.caller.is_volatile(), &record) {
+        take_from_memory(session, record, [Some(&password.first), second]);
+    }
     // An attempt of the second form shows that the first form is wrong.
     let form = second
         .filter(|form| {
@@ -58,16 +70,23 @@ async fn log_in(
             return Ok(recovered);
         }
     }
-    if let Some(saved) =
-        attempt::saved_for(&session.state, form).filter(|each| each.opened.is_none())
-    {
+    let saved = attempt::saved_for(&session.state, form);
+    if let Some(saved) = saved.as_ref().filter(|each| each.opened.is_none()) {
         // `keep_or_drop_attempts` says more when the vault has responded.
         session.charged = Charged::Unknown;
         if saved.charged == Charged::Yes {
             session.advance(Phase::Admitted);
         }
     }
-    let tried = guess(session, device, form, second, released.is_some()).await;
+    let is_proven = released.is_some();
+    let is_new_guess = saved.is_none_or(|each| is_proven && each.opened.is_some());
+    let tried = async {
+        if let Some(record) = record.filter(|_| is_new_guess) {
+            refuse_last_guesses(session, record).await?;
+        }
+        guess(session, device, form, second, is_proven).await
+    }
+    .await;
     match (tried, released) {
         (Err(error), Some(released)) => {
             let recovered = saved_proof::fall_back(session, released, form, &error).await?;
@@ -75,6 +94,69 @@ async fn log_in(
         }
         (tried, _) => proof::prove(session, tried?).await,
     }
+}
+
+/// Puts the attempts that this process keeps for the account into the state.
+///
+/// Calls that ran at the same time may have left several attempts of one password. This call needs
+/// only one of them, or a second one beside a lapsed proof. It leaves the rest to other calls.
+fn take_from_memory(session: &mut Session, record: &RecordAnswer, forms: [Option<&[u8]>; 2]) {
+    let (memory, id) = (session.caller.memory.clone(), record.registration_id);
+    let mut attempts = memory.take_attempts(session.account.registration_id);
+    attempts.append(&mut memory.take_attempts(id));
+    session.account.registration_id = id;
+    for each in &mut attempts {
+        typed_password::date(each, session.host.date_s(), session.limit);
+    }
+    // A signed one is the best to take, so it comes last.
+    let (signed, mut attempts): (Vec<_>, _) =
+        attempts.into_iter().partition(|each| each.opened.is_some());
+    attempts.extend(signed);
+    let is_same = |each: &OpenAttempt| {
+        forms
+            .iter()
+            .flatten()
+            .any(|form| attempt::was_made_with(each, form))
+    };
+    let best = attempts
+        .iter()
+        .rfind(|each| is_same(each))
+        .and_then(|each| each.opened.as_ref());
+    let needed = 1 + usize::from(best.is_some_and(|proof| proof.notes.has_lapsed));
+    let mut spare = attempts
+        .iter()
+        .filter(|each| is_same(each))
+        .count()
+        .saturating_sub(needed);
+    for each in attempts {
+        if spare > 0 && is_same(&each) {
+            spare -= 1;
+            memory.keep_attempt(id, each);
+        } else {
+            session.state.turn_to(each);
+        }
+    }
+    attempt::prefer_other_nodes(session);
+}
+
+/// Makes none of the last guesses if the call could well lose it.
+async fn refuse_last_guesses(session: &mut Session, mut record: RecordAnswer) -> Result<()> {
+    if !session.caller.is_volatile() || session.caller.timeout >= SHORT_LIMIT_MS {
+        return Ok(());
+    }
+    if session.state.attempts().any(|each| each.opened.is_some()) {
+        record = record::read(session).await?; // the saved proof may have changed the count
+    }
+    let (remaining, limit) = (record.guesses_remaining.unwrap_or(0), record.limit);
+    if remaining == 0 || remaining > LAST_GUESSES || remaining >= limit {
+        return Ok(());
+    }
+    Err(ErrorKind::LastGuesses.error(format!(
+        "only {remaining} of {limit} guesses remain, and a call that runs out of time without a \
+         state file can lose one; no guess was made. Use a state file, or a time limit of at \
+         least {} s",
+        SHORT_LIMIT_MS / 1000
+    )))
 }
 
 async fn guess(
@@ -162,10 +244,10 @@ async fn keep_or_drop_attempts(session: &mut Session, error: &Error) -> Result<(
     }
     // Browsers repeat a request by themselves if its connection breaks. A refusal that counted no
     // guess may thus hide an earlier request that did.
-    let was_never_sent = session.charged == Charged::No && !session.attempt_has_arrived;
+    let is_uncounted = session.charged == Charged::No && !session.may_hide_attempt;
     if is_over && matches!(error.kind, ErrorKind::Locked | ErrorKind::NotRegistered) {
-        session.state.forget_attempts();
-    } else if is_over || (was_never_sent && !is_signed) {
+        session.forget_attempts();
+    } else if is_over || (is_uncounted && !is_signed) {
         session.state.attempt = None;
     } else if let (Some(attempt), Charged::Yes) = (&mut session.state.attempt, session.charged) {
         attempt.charged = Charged::Yes;
@@ -174,21 +256,29 @@ async fn keep_or_drop_attempts(session: &mut Session, error: &Error) -> Result<(
 }
 
 /// Adds to an error what the call has cost, or how the key may still be saved.
-fn explain(session: &Session, error: Error) -> Error {
+fn explain(session: &Session, mut error: Error) -> Error {
+    if session.may_hide_attempt && session.platform_repeats && error.is_temporary() {
+        error.charged = error.charged.max(Charged::Unknown); // I12
+    }
     match error.kind {
-        ErrorKind::Unavailable { .. } | ErrorKind::Device => error.and(match session.charged {
-            Charged::No => "No guess was counted",
-            Charged::Unknown => {
-                "A guess may have been counted; with the same password and state it is not \
-                 counted twice"
-            }
-            Charged::Yes => {
-                "A guess was counted; with the same password and state it is not counted twice"
-            }
-        }),
+        ErrorKind::Unavailable { .. } | ErrorKind::Device => {
+            let counted = match session.charged.max(error.charged) {
+                Charged::No => return error.and("No guess was counted"),
+                Charged::Unknown => "A guess may have been counted",
+                Charged::Yes => "A guess was counted",
+            };
+            let next = if session.caller.is_volatile() {
+                "the next call of this process with the same password continues it. There is no \
+                 state file, so in another process it costs another guess"
+            } else {
+                "with the same password and state it is not counted twice"
+            };
+            error.and(&format!("{counted}; {next}"))
+        }
         ErrorKind::Exhausted | ErrorKind::WrongPassword { remaining: 0, .. }
             if !session.state.earlier_attempts.is_empty() =>
         {
+            error.earlier_guess = true;
             error.and(
                 "An earlier guess of this device is unfinished. If its password was the right one, \
                  type that again before the grace period ends",

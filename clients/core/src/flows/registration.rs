@@ -85,9 +85,10 @@ pub(super) async fn finish(
                 .into(),
         );
     }
+    session.forget_attempts();
     let (state, registration_id) = (&mut session.state, new.registration_id);
-    state.forget_attempts();
-    (state.registration, state.recovered, state.recovered_from) = (None, None, None);
+    (state.registration, state.recovered_from) = (None, None);
+    state.recovered = state.sealed.take();
     state.registered = Some(registration_id);
     state.unconfirmed = (!doubts.is_empty()).then(|| Unconfirmed {
         registration_id,
@@ -109,8 +110,14 @@ pub(super) fn interrupted(session: &mut Session, error: Error) -> Error {
         // Two data centers have refused it, so the registration can never become active.
         session.state.registration = None;
     } else if error.is_temporary() && session.state.registration.is_some() {
-        return error
-            .and("The new password may be active already: resume the registration to finish it");
+        let how = if session.caller.is_volatile() {
+            " with this same object"
+        } else {
+            ""
+        };
+        return error.and(&format!(
+            "The new password may be active already: resume the registration{how} to finish it"
+        ));
     }
     error
 }

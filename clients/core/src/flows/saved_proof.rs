@@ -36,18 +36,22 @@ pub(super) async fn send(
     record: Option<&RecordAnswer>,
 ) -> Result<Option<Released>> {
     let with_proof = |each: &OpenAttempt| Some((each.clone(), each.opened.clone()?));
-    let Some((signed, saved)) = session.state.attempts().find_map(with_proof) else {
-        return Ok(None);
-    };
-    if was_made_with(&signed, password) {
-        return send_own(session, signed, &saved, password, record).await;
+    // There are several only after volatile calls that ran at the same time.
+    let proofs: Vec<_> = session.state.attempts().filter_map(with_proof).collect();
+    if let Some((signed, saved)) = proofs
+        .iter()
+        .find(|(each, _)| was_made_with(each, password))
+    {
+        return send_own(session, signed.clone(), saved, password, record).await;
     }
     let survives_a_typo = record.is_some_and(|each| each.guesses_remaining > Some(1));
-    // It may save the account from a lock. Otherwise it would only report a typo as a login.
-    if !(is_late(&saved, record) || (saved.notes.has_lapsed && survives_a_typo)) {
-        // The answer cannot be opened, so one node could pretend that it has reset the count.
-        if let Some(first) = send_unless_refused(session, &saved).await? {
-            try_to_ask(session, &proof::request(&saved), Some(first.source)).await;
+    for (_, saved) in &proofs {
+        // It may save the account from a lock. Otherwise it would only report a typo as a login.
+        if !(is_late(saved, record) || (saved.notes.has_lapsed && survives_a_typo)) {
+            // The answer cannot be opened, so one node could pretend that it has reset the count.
+            if let Some(first) = send_unless_refused(session, saved).await? {
+                try_to_ask(session, &proof::request(saved), Some(first.source)).await;
+            }
         }
     }
     Ok(None)
@@ -134,7 +138,9 @@ pub(super) async fn fall_back(
         ErrorKind::Exhausted | ErrorKind::SignInRequired => {
             session.is_confirmed_by(session.refused_by)
         }
-        ErrorKind::State { .. } | ErrorKind::Unavailable { .. } => session.charged == Charged::No,
+        ErrorKind::State { .. } | ErrorKind::Unavailable { .. } | ErrorKind::LastGuesses => {
+            session.charged == Charged::No
+        }
         _ => false,
     };
     if !is_uncounted {

@@ -65,13 +65,13 @@ pub(super) fn check_replaceable(
     let Some(id) = active.registration_id else {
         return Ok(());
     };
-    let is_own = active.mine
-        || active.abandoned_is_active
-        || state.recovered == Some(crypto::key_digest(&id, key)?);
+    let is_same = [state.recovered, state.sealed].contains(&Some(crypto::key_digest(&id, key)?));
+    let is_own = is_same || active.mine || active.abandoned_is_active;
     // One node may have answered the recovery with the key of another account.
     let is_in_doubt = state.is_unconfirmed_key(key) && state.recovered_from != Some(id);
     match replace {
         Replace::Any => Ok(()),
+        Replace::Same if is_same && !is_in_doubt => Ok(()),
         Replace::Own if is_own && !is_in_doubt => Ok(()),
         _ => Err(already_registered(id)),
     }
@@ -157,6 +157,7 @@ pub(super) async fn seal(
     }
     session.pin(start.answer.record_id);
     let id = start.answer.registration_id;
+    session.state.sealed = Some(crypto::key_digest(&id, key)?);
     let put = RegistrationBody {
         request: body.request,
         proof_key: body.proof_key,
@@ -167,7 +168,7 @@ pub(super) async fn seal(
         signature: None,
         confirm: false,
     };
-    let message = crypto::activation_message(session.cluster_id(), &id)?;
+    let message = crypto::activation_message(session.cluster_id()?, &id)?;
     let signature = Bytes(sign::sign(&*seed, &message)?);
     let requests = OpenRegistration {
         registration_id: id,

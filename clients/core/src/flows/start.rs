@@ -35,7 +35,7 @@ impl Start {
     fn of(answers: &[Checked<StartAnswer>]) -> Option<Self> {
         Some(Self {
             answer: answers.first()?.value,
-            seats: answers.iter().map(|each| each.source.seat).collect(),
+            seats: answers.iter().filter_map(|each| each.source.seat).collect(),
             verified: answers.iter().all(|each| each.value.verified),
             endpoints: answers.iter().map(|each| each.source.endpoint).collect(),
             can_activate: answers.iter().all(|each| each.value.can_activate),
@@ -128,7 +128,7 @@ impl ShareCheck<'_> {
     fn read(&self, session: &mut Session, answer: &Answer) -> Result<Checked<StartAnswer>> {
         let start = session.check_with(answer, self.objection)?;
         let keys: Vec<&[u8]> = self.keys.iter().map(|key| &**key).collect();
-        let cluster_id = session.cluster_id();
+        let cluster_id = session.cluster_id()?;
         let binding = Binding {
             cluster_id: &cluster_id.0,
             registration_id: &start.value.registration_id,
@@ -154,7 +154,7 @@ impl ShareCheck<'_> {
 
 /// A number that is too large becomes 0, which is no seat.
 fn seat_of(source: &Source) -> u8 {
-    u8::try_from(source.seat).unwrap_or(0)
+    u8::try_from(source.seat.unwrap_or(0)).unwrap_or(0)
 }
 
 /// Asks three seats, and then others, until three agree. None if the eras differ.

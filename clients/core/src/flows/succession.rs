@@ -45,9 +45,27 @@ impl Account {
 
     /// The record of the vault that answers for the account.
     pub async fn status(&mut self) -> Result<Status> {
-        let Some(mut mover) = self.mover().await? else {
-            return record::status(&mut self.new).await;
-        };
+        match self.mover().await? {
+            Some(mover) => Self::status_of_both(mover).await,
+            None => record::status(&mut self.new).await,
+        }
+    }
+
+    /// As `status`, for a decision that one node must not make.
+    #[cfg(not(target_family = "wasm"))]
+    pub async fn confirmed_status(
+        &mut self,
+        required: bool,
+        was_missed: &mut bool,
+    ) -> Result<Status> {
+        match self.mover().await? {
+            Some(mover) => Self::status_of_both(mover).await,
+            None => record::confirmed_status(&mut self.new, required, was_missed).await,
+        }
+    }
+
+    /// Reads each vault at three data centers.
+    async fn status_of_both(mut mover: Mover<'_>) -> Result<Status> {
         let mut new = mover.read_new().await?;
         if !was_used(new.era) {
             let old = mover.read_old().await?;
@@ -190,7 +208,7 @@ impl Account {
         sealing::refuse_unfinished(&self.new.state)?;
         discover(&mut self.new, MAJORITY).await?;
         let result = match self.log_in(old, false).await {
-            Ok(found) => self.register(new, &found.backup_key, Replace::Own).await,
+            Ok(found) => self.register(new, &found.backup_key, Replace::Same).await,
             Err(error) => Err(error),
         };
         typed_password::end_call(&mut self.new, &mut self.old, result)

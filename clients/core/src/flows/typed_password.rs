@@ -5,6 +5,7 @@
 //! and the tries. When the typing ends, the proof *lapses* and the tries are forgotten.
 
 use crate::error::{ErrorKind, Result};
+use crate::host::Millis;
 use crate::session::Session;
 use crate::state::{OpenAttempt, Typing};
 
@@ -16,22 +17,14 @@ const SAVE_AFTER_S: u64 = 3_600;
 
 /// Ends the last typing after a long pause, and otherwise gives it the date of this call.
 pub(super) async fn begin_call(session: &mut Session, previous: &mut Option<Session>) {
-    let date_s = session.host.date_s();
-    // The date is that of a call's start, and a node can stall the call until its time limit.
-    let longest_pause_s = LAPSE_AFTER_S + session.limit / 1000;
+    let (date_s, limit) = (session.host.date_s(), session.limit);
     let must_save = std::iter::once(&*session)
         .chain(&*previous)
         .flat_map(|session| session.state.attempts())
         .map(|each| date_s.saturating_sub(each.typing.used_at))
-        .any(|age_s| SAVE_AFTER_S < age_s && age_s <= longest_pause_s);
+        .any(|age_s| SAVE_AFTER_S < age_s && age_s <= longest_pause_s(limit));
     retain_attempts(session, previous, &|attempt| {
-        let used_at = attempt.typing.used_at;
-        let has_live_proof = attempt.opened.iter().any(|each| !each.notes.has_lapsed);
-        if used_at > 0 && date_s.saturating_sub(used_at) > longest_pause_s {
-            end_typing(attempt);
-        } else if has_live_proof || !attempt.typing.tries.is_empty() {
-            attempt.typing.used_at = date_s;
-        }
+        date(attempt, date_s, limit);
         true
     });
     if must_save {
@@ -42,6 +35,22 @@ pub(super) async fn begin_call(session: &mut Session, previous: &mut Option<Sess
             session.host.warn(&error.message);
         }
     }
+}
+
+/// Ends the attempt's typing after a long pause, and otherwise gives it the date of this call.
+pub(super) fn date(attempt: &mut OpenAttempt, date_s: u64, limit: Millis) {
+    let used_at = attempt.typing.used_at;
+    let has_live_proof = attempt.opened.iter().any(|each| !each.notes.has_lapsed);
+    if used_at > 0 && date_s.saturating_sub(used_at) > longest_pause_s(limit) {
+        end_typing(attempt);
+    } else if has_live_proof || !attempt.typing.tries.is_empty() {
+        attempt.typing.used_at = date_s;
+    }
+}
+
+/// The date is that of a call's start, and a node can stall the call until its time limit.
+fn longest_pause_s(limit: Millis) -> u64 {
+    LAPSE_AFTER_S + limit / 1000
 }
 
 /// Ends the typing if the app has its result, or must ask its user now.

@@ -50,9 +50,9 @@ fn uri(node: &str) -> String {
 
 fn is_accepted(certificate: &[u8]) -> bool {
     let peer = Peer {
-        cluster_id: ClusterId::parse(CLUSTER).unwrap(),
-        node: 7,
-        seat: 2,
+        cluster_id: ClusterId::parse(CLUSTER),
+        node: Some(7),
+        seat: Some(2),
     };
     let certificate = certificate.into();
     check_certificate(CertificateCheck { peer, certificate }).is_ok()

@@ -141,7 +141,8 @@ fn a_malformed_file_is_explained() {
     };
     for (file, cause) in [
         (json!([]), "not a JSON object"),
-        (json!({}), "missing field `cluster_id`"),
+        (json!({}), "missing field `endpoints`"),
+        (json!({"endpoints": []}), "missing field `cluster_id`"),
         (changed("cluster_id", json!("demo")), "not a UUID"),
         (changed("endpoints", json!([])), "endpoints"),
         (changed("ca_file", Value::Null), "names no authority"),

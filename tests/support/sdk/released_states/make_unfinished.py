@@ -27,7 +27,6 @@ from quorumvault import SignInRequired, Superseded, WrongPassword
 from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
 from quorumvault.conformance.wire import problem
 from tests.support.sdk.client import Client, Killed
-from tests.support.sdk.python_flows import PythonFlows
 from tests.support.sdk.recoveries import unopenable
 from tests.support.sdk.rust_core import RustCore
 
@@ -186,7 +185,7 @@ def record_of(vault: HonestVault) -> dict:
 
 
 def main(release: str, folder: Path) -> None:
-    writers, states = {"python": PythonFlows, "core": RustCore}, {}
+    writers, states = {"python": Client.implementation, "core": RustCore}, {}
     for writer, case in itertools.product(writers, CASES):
         Client.implementation = writers[writer]
         phone = Client(copy.deepcopy(VAULTS["vault"]), folder / f"{writer}-{case}")

@@ -1,4 +1,4 @@
-"""The stored form of the state, which all releases and both clients can read.
+"""The stored form of the state, which all releases can read.
 
 Earlier releases refuse unknown fields everywhere except in the receipt. So the fields that were
 added to the state later are stored there. Only an abandoned registration can be in a state without
@@ -10,15 +10,33 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from quorumvault._protocol.state import State
+from quorumvault._io import state_file
 from quorumvault_engines.api import decode, encode
+from tests.support.sdk.state import State
 
-_LATER_FIELDS: Final = ("earlier_attempts", "abandoned", "abandoned_content", "recovered_from")
+_LATER_FIELDS: Final = (
+    "earlier_attempts",
+    "abandoned",
+    "abandoned_content",
+    "recovered_from",
+    "sealed",
+)
 _LATER_FIELDS_OF_PROOF: Final = ("endpoints", "was_superseded")
 """They are stored under `proof`. A saved state has at most one proof for each vault."""
 _LATER_FIELDS_OF_ATTEMPT: Final = ("tries", "used_at")
 """They are stored under `typings`, with one object for each attempt. An earlier release drops that
 list when it saves the state, so the list cannot get out of step with the attempts."""
+
+
+class StateFile(state_file.StateFile):
+    """A state file, or a state in memory, whose fields a test can read and edit."""
+
+    def load(self) -> State:
+        text = self.read()
+        return State() if text is None else decode_state(text.encode())
+
+    def save(self, state: State) -> None:
+        self.write(encode_state(state).decode())
 
 
 def encode_state(state: State) -> bytes:

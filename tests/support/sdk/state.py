@@ -1,36 +1,22 @@
-"""The state: what a client needs to continue after a kill at any moment.
+"""The fields of the client's state, for tests that read or edit one.
 
-It has all data that must be repeated byte for byte (request bodies, KE1 with its OPAQUE client
-state, a KE2 that opened), and all data that must never go back (pins, last receipt). It never holds
-a password, the proof key's seed, export_key or the backup key (I11). Passwords can be tested
-against the KE1 of an open attempt, so a finished attempt is removed when its call ends, and the
-others are removed when one password has turned out to be right.
-
-There is one state per account. While accounts move to another vault, it also holds the state for
-the previous one.
+The core alone interprets the state in the product. These types are a second reader, which refuses
+what release 0.9.0 refuses. `state_format.py` has the stored form.
 """
 
 from __future__ import annotations
 
 import hmac
-from typing import TYPE_CHECKING, Annotated, Final
-from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
+from typing import Annotated, Final
+from uuid import UUID
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
-from msgspec.structs import replace
 
-from quorumvault.errors import Charged  # noqa: TC001 - msgspec reads the annotations
+from quorumvault.errors import Charged
 from quorumvault_engines.api import Binary, Bytes32, Counter, Ke1, Ke2, Receipt
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
 FORMAT: Final = 1
-MAX_STATE_BYTES: Final = 65_536
 MAX_EARLIER_ATTEMPTS: Final = 30
-"""An attempt takes about 450 bytes, so those at two vaults fill less than half of a state."""
-LAPSE_AFTER_S: Final = 86_400
-"""A call that follows the last one after such a pause is not the app's repeat of it."""
 
 
 class Pins(Struct, frozen=True, forbid_unknown_fields=True):
@@ -52,7 +38,7 @@ class Opened(Struct, frozen=True, forbid_unknown_fields=True):
     endpoints: tuple[Annotated[int, Meta(ge=0, le=255)], ...] = ()
     """The positions of the nodes whose answers were signed for this KE1, the latest last."""
     has_lapsed: bool = field(default=False, name="was_superseded")
-    """Its typing has ended, so another proof may be signed (`typed_password.py`)."""
+    """Its typing has ended, so another proof may be signed (`typed_password.rs`)."""
 
 
 class Try(Struct, frozen=True, forbid_unknown_fields=True):
@@ -119,12 +105,6 @@ class Move(Struct, frozen=True, forbid_unknown_fields=True):
     done: bool = False
     source_era: Counter | UnsetType = UNSET
 
-    @classmethod
-    def of(cls, source: bytes | None, registration: OpenRegistration | None = None) -> Move:
-        """A move that has begun."""
-        copy = None if registration is None else registration.registration_id
-        return cls(None if source is None else Bytes32(source), registration, copy)
-
 
 class State(Struct, frozen=True, forbid_unknown_fields=True):
     """What a client keeps between two calls."""
@@ -142,6 +122,8 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
     """`key_digest` of the last key that a call with this file has returned."""
     recovered_from: Bytes32 | UnsetType = UNSET
     """That key's registration, if another device made it, until two data centers have shown it."""
+    sealed: Bytes32 | UnsetType = UNSET
+    """`key_digest` of the key of the last registration that was sealed and not finished."""
     restore: Restore | UnsetType = UNSET
     previous: State | UnsetType = UNSET
     """The state for the previous vault."""
@@ -157,38 +139,6 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
     def attempts(self) -> tuple[OpenAttempt, ...]:
         """All unfinished attempts at this vault, the oldest first."""
         return (*self.earlier_attempts, *([] if self.attempt is None else [self.attempt]))
-
-    def turned_to(self, attempt: OpenAttempt) -> State:
-        """This state with a new or a saved attempt as the current one. The others are kept."""
-        others = self.without(attempt).attempts
-        return replace(self, attempt=attempt, earlier_attempts=others[-MAX_EARLIER_ATTEMPTS:])
-
-    def without(self, attempt: OpenAttempt) -> State:
-        """This state without one of its attempts."""
-        earlier = tuple(each for each in self.earlier_attempts if each.ke1 != attempt.ke1)
-        is_current = self.attempt is not None and self.attempt.ke1 == attempt.ke1
-        return replace(self, attempt=None if is_current else self.attempt, earlier_attempts=earlier)
-
-    def with_attempts(self, change: Callable[[OpenAttempt], OpenAttempt | None]) -> State:
-        """This state with each attempt changed or dropped, in both vaults."""
-        return replace(
-            self,
-            attempt=self.attempt and change(self.attempt),
-            earlier_attempts=tuple(filter(None, map(change, self.earlier_attempts))),
-            previous=self.previous and self.previous.with_attempts(change),
-        )
-
-    def with_registration_abandoned(self) -> State:
-        """This state without its open registration, in either vault. That may yet become active."""
-        if (dropped := self.registration) is None:
-            previous = self.previous and self.previous.with_registration_abandoned()
-            return replace(self, previous=previous)
-        return replace(
-            self,
-            registration=None,
-            abandoned=dropped.registration_id,
-            abandoned_content=dropped.content,
-        )
 
     def is_unconfirmed_key(self, key: bytes | None) -> bool:
         """Whether this key has come from a recovery that may have heard only one node."""
@@ -209,22 +159,6 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
     def has_open_attempt(self) -> bool:
         """Whether an attempt is unfinished, in either vault."""
         return any(each and each.attempts for each in (self, self.previous))
-
-    @property
-    def has_only_looked(self) -> bool:
-        """Whether no key was registered or opened with this state, and no guess is open."""
-        return not any(e and (e.pins.record_id or e.attempts) for e in (self, self.previous))
-
-    def for_vaults(self, current: UUID | None, previous: UUID | None, *, retired: bool) -> State:
-        """This state for a client of these vaults; the last client may have had others."""
-        has_moved = self.pins.record_id or self.attempts
-        if self.previous and self.previous.cluster_id == current and not (previous or has_moved):
-            return self.previous  # the new vault was only looked at
-        alone = replace(self, previous=UNSET, move=UNSET)
-        # A client of two vaults always saves its pins, so a state without any is an earlier one.
-        if previous is not None and self.cluster_id in {None, previous}:
-            return State() if retired else State(previous=alone)
-        return alone if previous is None or retired else self
 
 
 def key_digest(registration_id: bytes, backup_key: bytes) -> Bytes32:
