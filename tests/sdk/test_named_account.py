@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import re
 from functools import partial
-from pathlib import Path
 from uuid import uuid4
 
 import pytest
@@ -18,8 +16,6 @@ from tests.support.sdk.served_vault import KEY, Served
 
 MINE = token_with(sub="support")
 DOUBT = "acts on the token's account"
-MANUAL = (Path(__file__).parents[2] / "docs/apps/tokens.md").read_text()
-PLACEHOLDERS = re.findall("`(.+?)`", re.search(r"The placeholders are [^.]+", MANUAL)[0])
 
 
 @pytest.fixture(params=DEVICES)
@@ -58,7 +54,8 @@ NAMES = [
     (str(2**70), {"sub": 2**70}, "quiet"),
     (None, {"sub": "bob"}, "quiet"),
     ("", {"sub": "bob"}, "quiet"),
-    *((name, {"sub": "bob"}, "warns") for name in ("unused", "Me", *PLACEHOLDERS)),
+    ("unused", {"sub": "bob"}, "warns"),
+    *((name, {"sub": "bob"}, "refuses") for name in ("Unused", "user", "default", "me", "x", "-")),
     ("meg", {"sub": "bob"}, "refuses"),
     ("bob", {"sub": "pairwise", "oid": "bob"}, "warns"),
     ("-7", {"user": {"id": -7}}, "warns"),

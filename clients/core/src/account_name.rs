@@ -14,9 +14,8 @@ use crate::error::{ErrorKind, Result};
 use crate::host::Host;
 use crate::json;
 
-/// What programs pass where the account does not matter, which release 0.4.0 allowed.
-const PLACEHOLDERS: &str =
-    "unused ignored placeholder dummy none any default me self user account x - _";
+/// What a program passes where the account does not matter.
+const PLACEHOLDER: &str = "unused";
 /// The longest path that a tenant's `account_claim` can have.
 const MAX_CLAIM_DEPTH: u8 = 16;
 
@@ -39,7 +38,7 @@ impl NameCheck {
         if name.is_empty() || claims.get("sub").is_some_and(|sub| is_name(sub, name)) {
             return Ok(());
         }
-        let may_fit = is_placeholder(name) || has_name(&claims, name, MAX_CLAIM_DEPTH);
+        let may_fit = name == PLACEHOLDER || has_name(&claims, name, MAX_CLAIM_DEPTH);
         if self.destroys_key && !may_fit {
             self.has_refused = true;
             return Err(ErrorKind::Denied.error(
@@ -55,12 +54,6 @@ impl NameCheck {
         }
         Ok(())
     }
-}
-
-fn is_placeholder(name: &str) -> bool {
-    PLACEHOLDERS
-        .split(' ')
-        .any(|each| each.eq_ignore_ascii_case(name))
 }
 
 /// The claims, unverified; none if the token is no JWT, which the vault will say.
