@@ -219,6 +219,25 @@ def test_an_attempt_is_kept_with_its_cost_until_it_is_refused_for_good(phone, en
     assert getattr(phone.state.attempt, "charged", None) == charged
 
 
+@pytest.mark.parametrize(
+    ("may_be_repeated", "charged", "is_kept"),
+    [(False, "no", False), (None, "no", True), (True, "unknown", True)],
+)
+@pytest.mark.parametrize(
+    "refusal", [(503, "no-quorum"), (429, "busy"), (401, "token"), (401, "sign-in-required")]
+)
+def test_a_host_that_may_repeat_an_attempt_unseen_cannot_say_that_it_was_not_counted(
+    phone, monkeypatch, refusal, may_be_repeated, charged, is_kept
+):
+    monkeypatch.setattr(phone.implementation, "may_be_repeated", may_be_repeated)
+    serve(phone.vault, vault=refuse(*refusal), record=refuse(*refusal))
+    assert fail(errors.VaultError, phone.status).charged == "no"
+    serve(phone.vault, attempt=refuse(*refusal))
+    error = fail(errors.VaultError, phone.recover)
+    assert (error.charged, phone.state.has_open_attempt) == (charged, is_kept)
+    assert charged == "no" or "No guess was counted" not in str(error)
+
+
 @pytest.mark.parametrize(("has_earlier", "left"), [(True, 1), (True, 2), (False, 1)])
 def test_an_earlier_guess_is_mentioned_only_when_no_guess_remains(phone, has_earlier, left):
     if has_earlier:

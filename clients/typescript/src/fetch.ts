@@ -37,7 +37,9 @@ export async function sendByFetch(request: Send, cancelled: AbortSignal): Promis
     const retry_after = response.headers.get("Retry-After");
     const request_id = omitsId ? null : (response.headers.get("X-Request-Id") ?? "");
     const { status } = response;
-    return { type: "answer", status, body, retry_after, request_id, certificate: null };
+    const answer = { status, body, retry_after, request_id, certificate: null };
+    // A browser repeats a request whose connection broke, and shows only the last answer.
+    return { type: "answer", ...answer, may_be_repeated: true };
   } catch (error) {
     // fetch does not tell whether the request has left, so both causes mean "perhaps".
     if (stop.signal.aborted) return { type: "no-answer", cause: "timeout" };

@@ -88,6 +88,7 @@ export type SendResult =
       /** Empty if the answer has no `X-Request-Id`; null if the request had none. */
       request_id: string | null;
       certificate: string | null;
+      may_be_repeated?: boolean;
     };
 
 export type EffectResult =
