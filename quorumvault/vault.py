@@ -307,6 +307,7 @@ class AsyncVault:
         *,
         replace: bool = False,
         if_absent: bool = False,
+        allow_weak_password: bool = False,
     ) -> Registered[bytes]:
         """Store a backup key under a password.
 
@@ -321,8 +322,11 @@ class AsyncVault:
                 Ask the user first. To keep the key, use `change_password`.
             if_absent: succeed only if the account has no key, not even the same one. The slower of
                 two devices that register at the same time then gets `AlreadyRegistered` too.
+            allow_weak_password: accept a password that has fewer than four characters, or is among
+                the most common ones. A call with `backup_key` accepts it in any case.
 
         Raises:
+            ValueError: the password is too weak for a new key; nothing was sent.
             AlreadyRegistered: replacing the active key is not allowed; nothing was changed.
             Unfinished: the state file has an interrupted registration.
             Conflict, Superseded: another device changed the record first, so this key is not
@@ -340,6 +344,7 @@ class AsyncVault:
             "password": typed,
             "backup_key": core.encode_binary(key),
             "replace": "any" if replace else "nothing" if if_absent else "same",
+            "allow_weak_password": _arguments.flag(allow_weak_password, "allow_weak_password"),
         }
         try:
             return core.registered_of(await self._account.call(operation))
@@ -347,16 +352,20 @@ class AsyncVault:
             error.args = AlreadyRegistered(error.registration_id, if_absent=if_absent).args
             raise
 
-    async def change_password(self, old: str | bytes, new: str | bytes) -> Registered[bytes]:
+    async def change_password(
+        self, old: str | bytes, new: str | bytes, *, allow_weak_password: bool = False
+    ) -> Registered[bytes]:
         """Change the password, and keep the backup key. A wrong `old` password costs a guess.
 
         Exactly one of the two passwords works at any moment. The call can raise the errors of
-        `recover` and `register`.
+        `recover` and `register`. Without `allow_weak_password`, it refuses a very short or common
+        `new` password before it spends a guess.
         """
         operation = {
             "type": "change-password",
             "password": core.typed_password(old),
             "new_password": core.typed_password(new),
+            "allow_weak_password": _arguments.flag(allow_weak_password, "allow_weak_password"),
         }
         return core.registered_of(await self._account.call(operation))
 
@@ -540,15 +549,26 @@ class Vault:
         *,
         replace: bool = False,
         if_absent: bool = False,
+        allow_weak_password: bool = False,
     ) -> Registered[bytes]:
         """See `AsyncVault.register`."""
         return self._run(
-            self._vault.register(password, backup_key, replace=replace, if_absent=if_absent)
+            self._vault.register(
+                password,
+                backup_key,
+                replace=replace,
+                if_absent=if_absent,
+                allow_weak_password=allow_weak_password,
+            )
         )
 
-    def change_password(self, old: str | bytes, new: str | bytes) -> Registered[bytes]:
+    def change_password(
+        self, old: str | bytes, new: str | bytes, *, allow_weak_password: bool = False
+    ) -> Registered[bytes]:
         """See `AsyncVault.change_password`."""
-        return self._run(self._vault.change_password(old, new))
+        return self._run(
+            self._vault.change_password(old, new, allow_weak_password=allow_weak_password)
+        )
 
     def resume_registration(self) -> Registered | None:
         """See `AsyncVault.resume_registration`."""

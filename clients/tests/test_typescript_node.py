@@ -60,9 +60,9 @@ def test_the_wait_for_a_key_is_of_the_same_order_as_in_python(vault, tmp_path):
         const [connection, token, state] = args;
         const storage = new sdk.FileStorage(state);
         const vault = await sdk.Vault.open({ connection, account: "timed", token, storage });
-        await vault.recover("password");
+        await vault.recover("a long password");
         const started = performance.now();
-        await vault.recover("password");
+        await vault.recover("a long password");
         console.log((performance.now() - started) / 1000);
     """
     arguments = str(vault.connection_file), vault.token("timed"), str(tmp_path / "node.json")
@@ -70,9 +70,9 @@ def test_the_wait_for_a_key_is_of_the_same_order_as_in_python(vault, tmp_path):
     with Vault.from_connection(
         arguments[0], "timed", state_file=tmp_path / "python.json"
     ) as client:
-        client.register("password")
+        client.register("a long password")
         for _ in range(9):
-            in_python.append(timeit.timeit(lambda: client.recover("password"), number=1))
+            in_python.append(timeit.timeit(lambda: client.recover("a long password"), number=1))
             in_node.append(float(run_node(program, *arguments)))
     python_s, node_s = statistics.median(in_python), statistics.median(in_node)
     print(f"the median recovery takes {python_s:.2f} s in Python and {node_s:.2f} s in Node")  # noqa: T201
@@ -120,8 +120,8 @@ def test_the_state_of_another_account_is_told_from_an_attack(vault, tmp_path):
         const storage = new sdk.FileStorage(state);
         const open = (token) => sdk.Vault.open({ connection, account: "first", token, storage });
         const [first, second] = await Promise.all(tokens.map(open));
-        await first.register("password");
-        const error = await second.recover("password").catch((thrown) => thrown);
+        await first.register("a long password");
+        const error = await second.recover("a long password").catch((thrown) => thrown);
         await second.removeState();
         const { state: after } = await second.status();
         console.log(error instanceof sdk.TamperedError, error.otherAccount, error.charged, after);
@@ -142,7 +142,7 @@ def test_no_result_prints_its_key_and_the_key_is_an_ordinary_array(vault, tmp_pa
         const results = [
             await vault.register("a", { backupKey }),
             await vault.recover("a"),
-            await vault.changePassword("a", "b"),
+            await vault.changePassword("a", "b", { allowWeakPassword: true }),
         ];
         for (const result of results) {
             for (const print of [inspect, JSON.stringify]) {

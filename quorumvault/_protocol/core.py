@@ -108,7 +108,7 @@ def error_of(found: Message, state_name: str = "the state") -> Exception:
     """The exception for an error of the core."""
     message: str = found["message"]
     if found["kind"] == "invalid-argument":
-        return ValueError(message)
+        return ValueError(message.replace("allowWeakPassword", "allow_weak_password=True"))
     for theirs, ours in _WORDS.items():
         message = re.sub(theirs, ours, message)
     message = re.sub(r"\bthe state\b(?! can be)", lambda _: state_name, message, count=1)

@@ -77,6 +77,13 @@ def test_in_text_only_the_key_is_on_stdout(shell):
     assert "state: active" in shell.run("status", "-o", "text").stdout
 
 
+def test_a_weak_password_needs_an_option(shell):
+    refusal = shell.run("register", password="123456")
+    assert (refusal.exit_code, shell.served.vault.record) == (Exit.USAGE, None)
+    assert "--allow-weak-password" in refusal.output
+    assert shell.run("register", "--allow-weak-password", password="123456").exit_code == 0
+
+
 def test_a_second_registration_destroys_a_key_only_when_told_to(shell):
     first = json.loads(shell.run("register").stdout)["backup_key"]
     assert shell.code("register") == Exit.CONFLICT

@@ -96,10 +96,10 @@ def test_an_ambiguous_password_file_is_refused_before_the_vault_is_asked(served)
 def test_a_key_registered_with_raw_file_bytes_can_get_a_typable_password(phone):
     old = b"\xef\xbb\xbfcaf\xe9\n"
     key = phone.register(old).backup_key
-    Path("new").write_text("new\n")
+    Path("new").write_text("typable\n")
     done = run(record("change-password --new-password-file new", old + b"\n", "old.verbatim"))
     assert (done.exit_code, done.stdout) == (0, "")
-    assert b64u_decode(run(record("recover", b"new")).stdout.strip()) == key
+    assert b64u_decode(run(record("recover", b"typable")).stdout.strip()) == key
 
 
 def test_a_key_that_appears_after_the_question_is_not_replaced(phone, monkeypatch):
@@ -124,7 +124,7 @@ def test_an_exhausted_key_is_not_replaced_without_a_question(served):
             with pytest.raises(errors.WrongPassword):
                 vault.recover(f"wrong {number}")
         assert vault.status().state == "exhausted"
-    assert "--replace" in refused(record("register", b"new"), Exit.CONFLICT)
+    assert "--replace" in refused(record("register", b"another"), Exit.CONFLICT)
 
 
 def test_nothing_is_sent_to_another_node_than_the_one_named(servers):

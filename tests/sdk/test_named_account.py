@@ -29,14 +29,14 @@ def test_another_accounts_token_destroys_nothing(device, caplog):
     for call in (
         lambda: bob.delete(None),
         lambda: bob.delete(registered.registration_id),
-        lambda: bob.register(b"new", None, "any"),
+        lambda: bob.register(b"another", None, "any"),
     ):
         with pytest.raises(Denied, match="not that of the named account") as raised:
             call()
         assert raised.value.charged == "no"
     for replace in ("own", "nothing"):
         with pytest.raises(AlreadyRegistered):
-            bob.register(b"new", None, replace)
+            bob.register(b"another", None, replace)
     assert not any(name in caplog.text for name in ("bob", "support "))
     assert device("support", MINE).recover(b"right") == KEY
 
@@ -97,14 +97,17 @@ def test_a_client_for_another_token_does_not_inherit_the_name(served):
     with Vault.from_connection(file, "shared", **options, hazmat_identity_ksf=True) as shared:
         shared.register("right")
         with pytest.raises(AlreadyRegistered):  # Without a state file, this would replace any key.
-            shared.register("new")
+            shared.register("another")
         shared.for_account(**options).delete()
     assert served.vault.active is None
 
 
 def test_the_previous_vault_gets_no_token_of_another_account_in_a_deletion(served, tmp_path):
-    (tmp_path / "new").mkdir()
-    new, file = Served(HonestVault(cluster_id=uuid4()), tmp_path / "new"), tmp_path / "both.json"
+    (tmp_path / "another").mkdir()
+    new, file = (
+        Served(HonestVault(cluster_id=uuid4()), tmp_path / "another"),
+        tmp_path / "both.json",
+    )
     tokens = {"token": token_with(sub="bob"), "previous_token": MINE}
     new.start()
     try:

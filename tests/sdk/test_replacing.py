@@ -6,6 +6,7 @@ import pytest
 from msgspec import UNSET, structs
 
 from quorumvault import errors
+from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.served_vault import KEY, open_vault
 from tests.support.sdk.state_format import StateFile
 
@@ -57,11 +58,11 @@ def test_only_a_key_that_the_client_knows_to_be_the_same_is_stored_again(served,
             with pytest.raises(
                 errors.AlreadyRegistered, match=r"change_password.*replace=True"
             ) as e:
-                phone.register("new", key)
+                phone.register("another", key)
             assert e.value.registration_id == before.active.registration_id
             assert served.vault.record == before
-        phone.register("new", KEY, replace=history in UNKNOWN)
-        assert phone.recover("new") == KEY
+        phone.register("another", KEY, replace=history in UNKNOWN)
+        assert phone.recover("another") == KEY
         assert phone.register("newer", replace=True).backup_key != KEY
 
 
@@ -70,7 +71,7 @@ def test_the_state_file_knows_its_key_after_a_restart(served):
     with open_vault(served, state_file=path) as phone:
         key = phone.register("right").backup_key
     with open_vault(served, state_file=path) as phone:
-        assert phone.register("new", key).confirmed
+        assert phone.register("another", key).confirmed
 
 
 def test_a_state_that_has_no_digest_of_its_key_learns_it_at_a_recovery(served):
@@ -82,8 +83,33 @@ def test_a_state_that_has_no_digest_of_its_key_learns_it_at_a_recovery(served):
         assert phone.status().mine
         for key in (None, OTHER_KEY, KEY):
             with pytest.raises(errors.AlreadyRegistered):
-                phone.register("new", key)
-        assert phone.register("new", phone.recover("right")).backup_key == KEY
+                phone.register("another", key)
+        assert phone.register("another", phone.recover("right")).backup_key == KEY
+
+
+@pytest.mark.parametrize(
+    ("has_receipt", "next_call"),
+    [(False, "resume_registration"), (True, "resume_registration"), (True, "abandon_registration")],
+)
+def test_the_state_knows_the_key_of_an_interrupted_registration(served, has_receipt, next_call):
+    def kill_when_active(_call, answer):
+        reply = answer()
+        if served.vault.active:
+            raise Killed
+        return reply
+
+    killed = Client(served.vault, served.folder / "state.json")
+    if has_receipt:
+        killed.status()
+    served.vault.interfere = kill_when_active
+    with pytest.raises(Killed):
+        killed.register(b"right", KEY)
+    served.vault.interfere = None
+    with open_vault(served, state_file=killed.path) as phone:
+        assert getattr(phone, next_call)()
+        with pytest.raises(errors.AlreadyRegistered):
+            phone.register("another", OTHER_KEY)
+        assert phone.register("another", KEY).confirmed
 
 
 def test_an_exhausted_account_starts_anew_only_with_replace(served):
@@ -95,6 +121,6 @@ def test_an_exhausted_account_starts_anew_only_with_replace(served):
         with pytest.raises(errors.Exhausted, match="start anew"):
             phone.recover("right")
         with pytest.raises(errors.AlreadyRegistered, match="replace=True"):
-            phone.register("new")
-        key = phone.register("new", replace=True).backup_key
-        assert phone.recover("new") == key
+            phone.register("another")
+        key = phone.register("another", replace=True).backup_key
+        assert phone.recover("another") == key

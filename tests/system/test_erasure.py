@@ -285,7 +285,7 @@ def test_compacting_each_node_under_load_leaves_nothing_of_ended_registrations(v
                 guess_wrong(account, LIMIT)
                 wait_until(lambda each=account: each.status().state == "locked", "the lock")
             elif fate == "replaced":
-                account.change_password("right", "new")
+                account.change_password("right", "another")
             else:
                 guess_wrong(account, number % LIMIT)
             ended += [] if fate == "kept" else [registration_id, sealed[:32], sealed[-32:]]
@@ -368,7 +368,7 @@ def bring_into_state(vault, name):
         steps = {
             "register": lambda: account.register("right"),
             "recover": lambda: account.recover("right"),
-            "change": lambda: account.change_password("right", "new"),
+            "change": lambda: account.change_password("right", "another"),
             "interrupt": lambda: asyncio.run(leave_pending(vault, name)),
             "guess": lambda: guess_wrong(account, 1),
             "exhaust": lambda: guess_wrong(account, LIMIT),

@@ -142,9 +142,10 @@ class AccountVault(Vault):
         *,
         replace: bool = False,
         if_absent: bool = False,
+        allow_weak_password: bool = False,
     ) -> Registered[bytes]:
         """Keep the key, in place of any other unless `if_absent` forbids that."""
-        del password, replace
+        del password, replace, allow_weak_password
         record = self._record
         if if_absent and record.registration_id is not None:
             raise AlreadyRegistered(record.registration_id, if_absent=True)

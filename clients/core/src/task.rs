@@ -51,6 +51,10 @@ pub enum Operation {
         /// Which active key may be destroyed.
         #[serde(default)]
         replace: Replace,
+        /// Accept a very short or common password for a new key. A given key never needs this,
+        /// because a device must always be able to store its key again.
+        #[serde(default)]
+        allow_weak_password: bool,
     },
     /// Returns the backup key. A wrong password costs a guess; the right one gives all back.
     Recover {
@@ -63,6 +67,9 @@ pub enum Operation {
         password: Typed,
         /// The password from now on.
         new_password: Typed,
+        /// Accept a new password that is very short or common.
+        #[serde(default)]
+        allow_weak_password: bool,
     },
     /// Finishes an interrupted registration.
     ResumeRegistration,

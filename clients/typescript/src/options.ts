@@ -60,8 +60,17 @@ export interface CallOptions {
   timeoutMs?: number;
 }
 
+/** Options of `Vault.changePassword`. */
+export interface NewPasswordOptions extends CallOptions {
+  /**
+   * Accept a new password that has fewer than four characters, or is among the most common ones.
+   * `register` with a `backupKey` accepts it in any case.
+   */
+  allowWeakPassword?: boolean;
+}
+
 /** Options of `Vault.register`. */
-export interface RegisterOptions extends CallOptions {
+export interface RegisterOptions extends NewPasswordOptions {
   /** The key to keep, of 1 to 995 bytes. The default is 32 random bytes, as files and digits need. */
   backupKey?: Uint8Array;
   /**

@@ -19,6 +19,7 @@ import {
 import type {
   CallOptions,
   DeleteOptions,
+  NewPasswordOptions,
   RegisterOptions,
   RemoveStateOptions,
   Token,
@@ -102,12 +103,13 @@ export class Vault {
    * Keeps a backup key under a password. By default the key is new, and the account must have none.
    *
    * @param password - As the user typed it; do not trim or normalize it.
+   * @throws `InvalidArgumentError` if the password is too weak for a new key.
    * @throws `AlreadyRegisteredError` if the account has a key that may not be replaced.
    * @throws `UnfinishedError` if an interrupted registration must be resumed or abandoned first.
    * @throws `ConflictError` or `SupersededError` if another device was faster.
    */
   async register(password: string, options: RegisterOptions = {}): Promise<Registered> {
-    requireOptions(options, ["backupKey", "replace", "signal", "timeoutMs"]);
+    requireOptions(options, ["allowWeakPassword", "backupKey", "replace", "signal", "timeoutMs"]);
     const { backupKey, replace = "nothing" } = options;
     const operation = {
       type: "register",
@@ -115,6 +117,7 @@ export class Vault {
       backup_key:
         backupKey === undefined ? null : toBase64Url(requireBytes(backupKey, "backupKey")),
       replace: requireOneOf(replace, ["nothing", "own", "any"], "replace"),
+      allow_weak_password: options.allowWeakPassword === true,
     };
     return toRegistered(await this[RUN](operation, options));
   }
@@ -147,12 +150,13 @@ export class Vault {
   async changePassword(
     password: string,
     newPassword: string,
-    options: CallOptions = {},
+    options: NewPasswordOptions = {},
   ): Promise<Registered> {
     const operation = {
       type: "change-password",
       password: requireString(password, "password"),
       new_password: requireString(newPassword, "newPassword"),
+      allow_weak_password: requireOptions(options).allowWeakPassword === true,
     };
     return toRegistered(await this[RUN](operation, options));
   }

@@ -21,6 +21,11 @@ LastGuess = Annotated[
     bool, typer.Option("--yes", help="Use the account's last guess without asking.")
 ]
 
+AllowWeak = Annotated[
+    bool,
+    typer.Option("--allow-weak-password", help="Accept a very short or common new password."),
+]
+
 
 @app.command()
 @with_options
@@ -42,6 +47,7 @@ def register(
     replace: Annotated[
         bool, typer.Option("--replace", help="Destroy the account's existing key.")
     ] = False,
+    allow_weak: AllowWeak = False,
 ) -> None:
     """Store a backup key under a password, and print the key."""
     if resume and abandon:
@@ -57,6 +63,7 @@ def register(
         resume=resume,
         abandon=abandon,
         replace=replace,
+        allow_weak=allow_weak,
     )
 
 
@@ -81,6 +88,7 @@ def change_password(
         str | None, typer.Option(help="Read the new password from a file; - is stdin.")
     ] = None,
     yes: LastGuess = False,
+    allow_weak: AllowWeak = False,
 ) -> None:
     """Change the password of the backup key. A wrong current password costs a guess."""
     if {password_file, new_password_file} == {"-"}:
@@ -89,7 +97,7 @@ def change_password(
     with collector.importing():
         from quorumvault.cli.record import work
 
-    work.change_password(options, password_file, new_password_file, yes=yes)
+    work.change_password(options, password_file, new_password_file, yes=yes, allow_weak=allow_weak)
 
 
 @app.command()

@@ -73,8 +73,10 @@ def _access(options: RecordOptions, *, guess: bool = False) -> Iterator[VaultAcc
         _fail(error, options.output, guess=guess)
     except InputError as error:
         raise Failure(str(error), Exit.USAGE) from error
-    except ValueError as error:  # the length of a password or key
-        raise typer.BadParameter(str(error)) from error
+    except ValueError as error:  # a weak password, or the length of a password or key
+        raise typer.BadParameter(
+            str(error).replace("allow_weak_password=True", "--allow-weak-password")
+        ) from error
 
 
 def _fail(error: VaultError, output: TextFormat, *, guess: bool) -> NoReturn:
@@ -94,6 +96,7 @@ def register(
     resume: bool,
     abandon: bool,
     replace: bool,
+    allow_weak: bool,
 ) -> None:
     """Register a key, or complete an interrupted registration."""
     with _open_vault(options) as vault:
@@ -110,7 +113,8 @@ def register(
         if abandon and vault.abandon_registration():
             say("The interrupted registration is discarded.")
         say("Registering at three data centers …")
-        _print_registered(vault.register(password, key, replace=replacing), options.output)
+        done = vault.register(password, key, replace=replacing, allow_weak_password=allow_weak)
+        _print_registered(done, options.output)
 
 
 def recover(options: RecordOptions, password_file: str | None, *, yes: bool) -> None:
@@ -126,7 +130,12 @@ def recover(options: RecordOptions, password_file: str | None, *, yes: bool) -> 
 
 
 def change_password(
-    options: RecordOptions, old_file: str | None, new_file: str | None, *, yes: bool
+    options: RecordOptions,
+    old_file: str | None,
+    new_file: str | None,
+    *,
+    yes: bool,
+    allow_weak: bool,
 ) -> None:
     """Register the same key under another password; the key is not shown."""
     with _open_vault(options, guess=True) as vault:
@@ -134,7 +143,9 @@ def change_password(
         new = _read_password(new_file, "--new-password-file")
         _confirm_last_guess(vault, yes=yes)
         registered = vault.change_password(
-            old or ask_guess("Current password"), new or _ask_new_password("New password")
+            old or ask_guess("Current password"),
+            new or _ask_new_password("New password"),
+            allow_weak_password=allow_weak,
         )
         _say_confirmation(registered, "The password is changed")
         if options.output is TextFormat.JSON:

@@ -73,8 +73,12 @@ async fn perform(
             password,
             backup_key,
             replace,
+            allow_weak_password,
         } => {
             let password = Password::of(&password)?;
+            if backup_key.is_none() && !allow_weak_password {
+                password.refuse_weak()?;
+            }
             let key = match backup_key {
                 Some(key) => checked_key(key)?,
                 None => crypto::random::<32>()?[..].into(),
@@ -88,8 +92,12 @@ async fn perform(
         Operation::ChangePassword {
             password,
             new_password,
+            allow_weak_password,
         } => {
             let (old, new) = (Password::of(&password)?, Password::of(&new_password)?);
+            if !allow_weak_password {
+                new.refuse_weak()?;
+            }
             Outcome::Registered(account.await?.change_password(&old, &new).await?)
         }
         Operation::ResumeRegistration => {

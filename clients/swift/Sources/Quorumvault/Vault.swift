@@ -43,12 +43,21 @@ public struct Vault: Sendable {
     ///
     /// `replace` says which earlier key may be destroyed, and with it the backups under that key. To keep the key, use
     /// ``changePassword(from:to:)``. If the vault is unavailable, continue with ``resumeRegistration()``.
+    ///
+    /// For a new key, a password is refused if it has fewer than four characters or is among the most common ones.
     public func register(
         password: String, backupKey: BackupKey? = nil, replace: Replace = .nothing
     ) async throws -> Registered {
+        try await register(password: password, backupKey: backupKey, replace: replace, allowWeakPassword: false)
+    }
+
+    /// Keeps `backupKey` under `password`. With `allowWeakPassword`, that may be very short or common.
+    public func register(
+        password: String, backupKey: BackupKey? = nil, replace: Replace = .nothing, allowWeakPassword: Bool
+    ) async throws -> Registered {
         try await call([
             "type": "register", "password": password, "backup_key": backupKey?.data.base64URL,
-            "replace": replace.rawValue,
+            "replace": replace.rawValue, "allow_weak_password": allowWeakPassword,
         ])
     }
 
@@ -62,7 +71,18 @@ public struct Vault: Sendable {
     /// Exactly one of the two passwords works at any moment.
     @discardableResult
     public func changePassword(from password: String, to newPassword: String) async throws -> Registered {
-        try await call(["type": "change-password", "password": password, "new_password": newPassword])
+        try await changePassword(from: password, to: newPassword, allowWeakPassword: false)
+    }
+
+    /// Keeps the same key under a new password. Only with `allowWeakPassword` may that be very short or common.
+    @discardableResult
+    public func changePassword(
+        from password: String, to newPassword: String, allowWeakPassword: Bool
+    ) async throws -> Registered {
+        try await call([
+            "type": "change-password", "password": password, "new_password": newPassword,
+            "allow_weak_password": allowWeakPassword,
+        ])
     }
 
     /// Finishes an interrupted registration, or returns nil if there is none.

@@ -51,8 +51,8 @@ async function open(user) {
 async function useVault(vault, user, backupKey) {
   await vault.register(user, { backupKey });
   await assert.rejects(vault.recover("wrong"), sdk.WrongPasswordError);
-  await vault.changePassword(user, "new");
-  const [recovered] = await Promise.all([vault.recover("new"), vault.status()]);
+  await vault.changePassword(user, "a new one");
+  const [recovered] = await Promise.all([vault.recover("a new one"), vault.status()]);
   assert.deepEqual(recovered.backupKey, backupKey);
   await vault.resumeRegistration();
   await vault.abandonRegistration();

@@ -35,7 +35,7 @@ private val key = BackupKey(ByteArray(32) { 5 })
 private val stranger = Executors.newSingleThreadScheduledExecutor().apply { execute { signedIn.set("a stranger") } }
 
 private val STEPS: Map<String, suspend User.() -> Any?> = mapOf(
-    "register" to { failing { register("password") } },
+    "register" to { failing { register("a long password") } },
     "recover" to { failing { recover("password") } },
     "changePassword" to { failing { changePassword("password", "another") } },
     "status" to { failing { status() } },
