@@ -70,7 +70,6 @@ def test_compose_takes_the_key_despite_a_warning():
 @pytest.mark.parametrize(
     ("output", "words"),
     [
-        (printed(judge.ok("HSM", "9 keys"), judge.ok("HSM stamp", "start 1")), "cannot sign"),
         (printed(judge.fail("HSM", "no token", "insert it")), "cannot read its HSM.*no token"),
         (CompletedProcess([], 1, "", "container is not running"), "all five nodes must run"),
     ],

@@ -137,7 +137,8 @@ def test_the_configuration_is_valid_after_hsm_and_tenants_are_filled_in(
         public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     )
     head, marker, rest = path.read_text().partition("#[hsm]")
-    path.write_text(head + marker.removeprefix("#") + re.sub(r"(?m)^#", "", rest))
+    tenant = '[[tenants]]\niss = "my-app"\nalg = "EdDSA"\npublic_key_file = "my-app.pem"\n'
+    path.write_text(head + marker.removeprefix("#") + re.sub(r"(?m)^#", "", rest) + tenant)
     read = node_toml.load(path, {})
     assert (read.node_id, read.cluster_file) == (6, folder / "cluster.json")
     assert read.listen.address("peer") == ("127.0.0.1", 10_060)

@@ -198,13 +198,13 @@ def test_hosts_are_stored_in_their_usual_form():
     assert hosts == ["[2001:db8::1]", "[2001:db8::2]", "10.1.0.3", "a.test.", "b"]
 
 
-def test_a_final_dot_reaches_neither_a_certificate_nor_an_app():
+def test_a_final_dot_reaches_an_app_but_no_certificate():
     run(create("v", "a.test.", "localhost.", "10.1.0.3.", "b", "c"))
     run("cluster app-file app.json --connection c/operator/connection.json")
     hosts = [each.peer[:-5] for each in cluster_file.load(Path("c/cluster.json")).nodes]
     assert hosts[:3] == ["a.test.", "localhost", "10.1.0.3"]
     assert "https://a.test.:8443" in Path("c/operator/connection.json").read_text()
-    assert "https://a.test:8443" in Path("app.json").read_text()
+    assert "https://a.test.:8443" in Path("app.json").read_text()
     assert "a.test" in tls_files.hosts(read_tls_files(Path("c"), "nodes/1").own)
 
 

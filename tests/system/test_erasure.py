@@ -166,12 +166,12 @@ def test_an_account_is_closed_in_both_vaults_of_a_move(shared_vault, small_vault
     write_backend("backend-old.json", shared_vault)
     write_backend("backend-new.json", small_vault)
     Path("backend.json").write_text(BOTH_VAULTS)
-    for name in ("stayed", "moved"):
+    for name in ("has-stayed", "has-moved"):
         with phone("backend-old.json", name) as before:
             before.register("right")
-    with phone("backend.json", "moved") as updated:
+    with phone("backend.json", "has-moved") as updated:
         updated.recover("right")
-    for name in ("stayed", "moved"):
+    for name in ("has-stayed", "has-moved"):
         assert json.loads(shell(CLOSE, USER_ID=name))["had_key"] is True
         for file in ("backend-old.json", "backend-new.json"):
             with phone(file, name) as after:

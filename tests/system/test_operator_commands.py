@@ -84,8 +84,9 @@ def test_the_status_succeeds_on_a_machine_that_reaches_no_client_port(shared_vau
 
 def test_only_the_operators_port_shows_where_guesses_come_from(operator, shared_vault):
     operator.gets("probe --node 1")
-    (source,) = operator.sees("cluster guesses")["sources"]
-    assert (source["tenant"], source["address"]) == ("demo", "127.0.0.1")
+    sources = operator.sees("cluster guesses")["sources"]  # Other tests add tenants of their own.
+    (source,) = (each for each in sources if each["tenant"] == "demo")
+    assert source["address"] == "127.0.0.1"
     assert source["guesses"] > source["proofs"] > 0
     assert httpx.get(f"{shared_vault.ops_url(1)}/v1/guesses").status_code == 404
     assert "127.0.0.1" not in httpx.get(f"{shared_vault.ops_url(1)}/metrics").text
