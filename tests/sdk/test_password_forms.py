@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import subprocess
 from uuid import uuid4
 
 import pytest
@@ -12,6 +13,7 @@ from quorumvault import Vault, errors
 from quorumvault._protocol.core import password_forms
 from quorumvault.admin import create, directory
 from quorumvault.conformance.vault import HonestVault
+from tests.support import ROOT
 from tests.support.sdk.client import Client
 from tests.support.sdk.core_source import SOURCE
 from tests.support.sdk.password_digests import digests
@@ -24,6 +26,16 @@ NFC, NFD, HEART = "caf\u00e9", "cafe\u0301", "\U0001fa77"  # the heart is of Uni
 def test_the_table_of_unicode_14_never_changes():
     table = (SOURCE / "unicode-14.txt").read_bytes()
     assert hashlib.sha256(table).hexdigest().startswith("a623a2f1617ee0ef")
+
+
+def test_a_clone_on_windows_compiles_the_same_tables():
+    """Git for Windows converts line ends by default, and the core would then find no section."""
+    tables = sorted(SOURCE.rglob("*.txt"))
+    assert SOURCE / "password-tables.txt" in tables
+    for table in tables:
+        name = f"HEAD:{table.relative_to(ROOT).as_posix()}"
+        command = ["git", "-c", "core.autocrlf=true", "cat-file", "--filters", name]
+        assert subprocess.check_output(command, cwd=ROOT).count(b"\r") == 0, table.name
 
 
 @pytest.mark.parametrize(
