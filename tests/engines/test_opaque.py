@@ -193,11 +193,12 @@ def test_errors_quote_no_secret() -> None:
         assert secret.hex() not in str(caught.value)
 
 
-def test_argon2id_releases_the_gil() -> None:
-    def finish() -> None:
-        _engines.opaque_registration_finish(STATE, PASSWORD, RESPONSE)
-
-    worker = threading.Thread(target=finish)
+@pytest.mark.parametrize(
+    ("function", "arguments"),
+    [("opaque_registration_finish", (STATE, PASSWORD, RESPONSE)), ("core_stretch", (bytes(64),))],
+)
+def test_argon2id_releases_the_gil(function: str, arguments: tuple[bytes, ...]) -> None:
+    worker = threading.Thread(target=getattr(_engines, function), args=arguments)
     all_began, ours_began = time.process_time(), time.thread_time()
     worker.start()
     # This thread is busy too, and gets as much processor time as the worker.
