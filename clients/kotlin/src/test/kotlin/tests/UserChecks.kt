@@ -36,8 +36,10 @@ private val stranger = Executors.newSingleThreadScheduledExecutor().apply { exec
 
 private val STEPS: Map<String, suspend User.() -> Any?> = mapOf(
     "register" to { failing { register("a long password") } },
+    "register with a weak password" to { failing { register("1", allowWeakPassword = true) } },
     "recover" to { failing { recover("password") } },
     "changePassword" to { failing { changePassword("password", "another") } },
+    "changePassword to a weak one" to { failing { changePassword("old", "1", allowWeakPassword = true) } },
     "status" to { failing { status() } },
     "delete" to { failing { delete() } },
     "resumeRegistration" to { vault.resumeRegistration() },
