@@ -3,9 +3,11 @@
 //! `charged` tells whether the call counted a guess (I12). No message has a password, a key, a
 //! token or an account name in it (I11).
 
+use std::cell::Cell;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
-use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::panic::{catch_unwind, set_hook, take_hook, AssertUnwindSafe};
+use std::sync::Once;
 
 use quorumvault_protocol::group::Malformed;
 use quorumvault_protocol::opaque_client::ClientError;
@@ -315,15 +317,38 @@ impl From<ClientError> for Error {
     }
 }
 
-/// Runs work for a host, and turns a panic into an error. The host must not use again what the
-/// work may have left half changed.
+thread_local! {
+    static IS_GUARDED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Keeps the panics of guarded work from stderr (I11). All others are printed as before, because
+/// the same library may also run the engines of a node.
+fn hide_guarded_panics() {
+    let print = take_hook();
+    set_hook(Box::new(move |panic| {
+        if !IS_GUARDED.get() {
+            print(panic);
+        }
+    }));
+}
+
+/// Runs work for a host, and turns a panic into an error without printing it. The host must not
+/// use again what the work may have left half changed.
 ///
 /// # Errors
 ///
 /// Those of the work, or [`ErrorKind::Internal`] without the panic's text, which may quote a secret.
 pub fn guarded<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     let bug = "the library has a bug: please report how to repeat this error";
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(ErrorKind::Internal.error(bug)))
+    // WebAssembly has no stderr, and its module must stay small.
+    if !cfg!(target_family = "wasm") {
+        static HOOK: Once = Once::new();
+        HOOK.call_once(hide_guarded_panics);
+    }
+    let was_guarded = IS_GUARDED.replace(true);
+    let result = catch_unwind(AssertUnwindSafe(work));
+    IS_GUARDED.set(was_guarded);
+    result.unwrap_or_else(|_| Err(ErrorKind::Internal.error(bug)))
 }
 
 /// Shortens a text from outside, and replaces what could break or reorder a line of a log.

@@ -5,6 +5,7 @@ mod calls;
 mod certificates;
 mod connection_files;
 mod fake_host;
+mod panics;
 mod passkeys;
 mod states;
 mod vectors;
