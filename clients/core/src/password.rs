@@ -147,6 +147,13 @@ impl CodePoints {
         Self(text.split_ascii_whitespace().filter_map(range).collect())
     }
 
+    /// Reads from a heading such as `[greek]` to the next one.
+    fn of_section(text: &str, name: &str) -> Self {
+        let mut sections = text.split('[');
+        let section = sections.find_map(|each| each.strip_prefix(name)?.strip_prefix(']'));
+        Self::read(section.expect("the tables have every section"))
+    }
+
     fn has(&self, letter: char) -> bool {
         self.0.iter().any(|range| range.contains(&letter.into()))
     }
@@ -165,19 +172,16 @@ struct Tables {
 
 impl Tables {
     fn read() -> Self {
-        let section = |name: &str| {
-            let mut sections = include_str!("password-tables.txt").split("\n\n");
-            CodePoints::read(sections.find(|each| each.starts_with(name)).unwrap_or(""))
-        };
+        let section = |name| CodePoints::of_section(include_str!("password-tables.txt"), name);
         Self {
             unassigned: CodePoints::read(include_str!("unicode-14.txt")),
-            refused: section("[refused]"),
-            greek: section("[greek]"),
-            hebrew: section("[hebrew]"),
-            japanese: section("[japanese]"),
-            joins_next: section("[joins-next]"),
-            joins_previous: section("[joins-previous]"),
-            transparent: section("[transparent]"),
+            refused: section("refused"),
+            greek: section("greek"),
+            hebrew: section("hebrew"),
+            japanese: section("japanese"),
+            joins_next: section("joins-next"),
+            joins_previous: section("joins-previous"),
+            transparent: section("transparent"),
         }
     }
 
@@ -205,5 +209,29 @@ impl Tables {
         let (previous, next) = (before.iter().rfind(is_letter), after.iter().find(is_letter));
         previous.is_some_and(|each| self.joins_next.has(*each))
             && next.is_some_and(|each| self.joins_previous.has(*each))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CodePoints;
+
+    #[test]
+    fn a_section_does_not_depend_on_line_ends() {
+        for end in ["\n\n", "\r\n\r\n", "\n", " "] {
+            let text = [
+                "# A title",
+                "[a]\n0001..0002",
+                "[b]\n0003..0004",
+                "[c]\n0005..0006",
+            ];
+            assert_eq!(CodePoints::of_section(&text.join(end), "b").0, [3..=4]);
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "every section")]
+    fn a_missing_section_is_not_taken_for_an_empty_one() {
+        CodePoints::of_section("[a]\n0001..0002", "b");
     }
 }
