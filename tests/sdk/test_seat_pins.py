@@ -72,6 +72,28 @@ def test_only_the_pinned_node_or_a_successor_in_its_seat_is_accepted(
             pin.check(certificate)
 
 
+@pytest.mark.parametrize(
+    ("first_seat", "node", "seat", "accepted"),
+    [
+        (None, 3, None, True),
+        (None, 4, None, False),
+        (None, 2, 2, False),
+        (None, 6, 3, True),
+        (3, 4, None, False),
+        (3, 6, 4, False),
+        (3, 6, 3, True),
+    ],
+)
+def test_the_first_certificate_at_a_bare_url_pins_its_node(first_seat, node, seat, accepted):
+    pin = PinnedNode(Endpoint("https://a.test"), None)
+    pin.check(certificate_of(3, 3, first_seat))
+    if accepted:
+        assert pin.check(certificate_of(node, node, seat)).node == node
+    else:
+        with pytest.raises(ssl.SSLCertVerificationError):
+            pin.check(certificate_of(node, node, seat))
+
+
 @pytest.mark.parametrize("pinned", [True, False])
 def test_a_running_client_registers_through_a_replacement_node(served, pinned):
     with open_vault(served, pinned=pinned) as vault:
