@@ -13,6 +13,7 @@ from quorumvault.cli.exits import Exit, Failure
 from quorumvault.cli.vault_errors import exit_code
 from quorumvault.conformance.wire import problem
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
+from tests.support.sdk.recoveries import serve
 from tests.support.sdk.served_vault import skip_argon2, skip_pauses
 
 
@@ -82,6 +83,16 @@ def test_a_weak_password_needs_an_option(shell):
     assert (refusal.exit_code, shell.served.vault.record) == (Exit.USAGE, None)
     assert "--allow-weak-password" in refusal.output
     assert shell.run("register", "--allow-weak-password", password="123456").exit_code == 0
+
+
+def test_a_refused_password_does_not_abandon_the_interrupted_registration(shell):
+    serve(shell.served.vault, put=lambda _: problem(503, "no-quorum", retry_after=600))
+    assert isinstance(shell.run("register").exception.__cause__, errors.Unavailable)
+    serve(shell.served.vault)
+    assert shell.run("register", "--abandon", password="123456").exit_code == Exit.USAGE
+    assert isinstance(shell.run("register").exception.__cause__, errors.Unfinished)
+    assert "is discarded" in shell.run("register", "--abandon", password="another").stderr
+    assert shell.run("recover", password="another").exit_code == 0
 
 
 def test_a_second_registration_destroys_a_key_only_when_told_to(shell):

@@ -10,6 +10,7 @@ import contextlib
 import os
 import re
 import sys
+from functools import partial
 from typing import TYPE_CHECKING, NoReturn
 
 import msgspec
@@ -30,7 +31,7 @@ from quorumvault.cli.terminal import (
 )
 from quorumvault.cli.vault_access import disable_core_dumps, report_unused_pins, vault_access
 from quorumvault.cli.vault_errors import exit_code, facts
-from quorumvault.errors import AlreadyRegistered, LastGuesses, VaultError
+from quorumvault.errors import AlreadyRegistered, LastGuesses, Unfinished, VaultError
 from quorumvault.vault import Vault  # here, so that the SDK is imported before any secret is read
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from quorumvault_engines.inputs import InputError
@@ -110,10 +111,18 @@ def register(
         password = _read_password(password_file, "--password-file")
         replacing = replace or _confirm_replacement(vault, options)
         password = password or _ask_new_password("Password")
-        if abandon and vault.abandon_registration():
-            say("The interrupted registration is discarded.")
         say("Registering at three data centers …")
-        done = vault.register(password, key, replace=replacing, allow_weak_password=allow_weak)
+        store = partial(
+            vault.register, password, key, replace=replacing, allow_weak_password=allow_weak
+        )
+        try:
+            done = store()
+        except Unfinished:  # the SDK has accepted the password and the key
+            if not abandon:
+                raise
+            vault.abandon_registration()
+            say("The interrupted registration is discarded.")
+            done = store()
         _print_registered(done, options.output)
 
 
