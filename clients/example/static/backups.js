@@ -53,7 +53,11 @@ export async function turnOnWithPassword(password, options) {
   const vault = await openVault("manage");
   // No backup depends on the key of an interrupted registration, so it need not be resumed.
   await vault.abandonRegistration(options);
-  const { backupKey } = await vault.register(password, options);
+  const { backupKey } = await vault.register(password, options).catch((error) => {
+    // The form has checked the length. The SDK's message is for developers.
+    if (!(error instanceof sdk.InvalidArgumentError)) throw error;
+    throw new Error("This password is too easy to guess. Choose another one.");
+  });
   await upload(backupKey, { protection: "password", passkey: null });
 }
 
