@@ -58,7 +58,9 @@ def _listener(given: object, name: str) -> Endpoint:
     url = re.sub(
         r"(?<!/)/v1(/(vault|record|attempts|registrations)?)?$", "", parse_url(found.url, name)
     )  # the requests add it
-    return dataclasses.replace(found, url=url)
+    # A message to the core takes neither a subclass of str nor half a character.
+    dc = None if found.dc is None else found.dc.encode(errors="replace").decode()
+    return dataclasses.replace(found, url=url, dc=dc)
 
 
 def _signing_key(given: object, name: str) -> bytes:

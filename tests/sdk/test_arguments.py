@@ -12,6 +12,13 @@ import pytest
 from quorumvault import AsyncVault, Endpoint, RetiredVault, Vault, connection, errors
 from tests.support.sdk.served_vault import KEY, open_vault
 
+
+class Text(str):
+    """Parsers such as tomlkit return their own subclass of `str`."""
+
+    __slots__ = ()
+
+
 FORMS = {
     "endpoints of the file": lambda file, _: {"endpoints": file["endpoints"]},
     "one URL": lambda _, urls: {"endpoints": urls[0]},
@@ -19,6 +26,8 @@ FORMS = {
     "/v1": lambda _, urls: {"endpoints": [f"{url}/v1/" for url in urls]},
     "white space": lambda _, urls: {"endpoints": [f" {url}\n" for url in urls]},
     "numbers as text": lambda _, urls: {"endpoints": [Endpoint(urls[0], "1", "1")]},
+    "a subclass of str": lambda _, urls: {"endpoints": [Endpoint(Text(urls[0]), dc=Text("a"))]},
+    "half a character": lambda _, urls: {"endpoints": [Endpoint(urls[0], dc="a\udcff")]},
     "cluster_id as text": lambda file, _: {"cluster_id": file["cluster_id"]},
     "timedelta": lambda *_: {"timeout_s": timedelta(seconds=20)},
     "~": lambda *_: {"state_file": "~/state.json"},
