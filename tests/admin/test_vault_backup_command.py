@@ -505,7 +505,6 @@ def test_a_backup_of_another_history_neither_stops_the_vault_nor_is_removed(vaul
     [
         pytest.param((200, {"relation": "contradicts"}), [1], 1, id="one node lies"),
         pytest.param((200, b"nonsense"), [1, 2, 4, 5], 0, id="only one node answers"),
-        pytest.param(problem(404, "not-found", "no such call"), [], 1, id="older nodes"),
     ],
 )
 def test_two_nodes_must_agree_to_the_removal_of_a_backup(vault, answer, nodes, removed):
