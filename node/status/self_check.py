@@ -120,11 +120,14 @@ class SelfCheck:
     def checks(self) -> tuple[HealthCheck, ...]:
         """Return the current results of the checks for faults that would stop clients."""
         running, now = self._reloader.running, dt.datetime.now(dt.UTC)
+        # A tenant that the start has kept without keys has its own alarm (`account_names`).
+        served = {each.name for each in running.config.tenants if each.keys}
+        tenants = [each for each in self._tenants() if each.name in served]
         problems = {
             "certificate": certificate_problem(running.pair, now),
             "client-listener": self._listener,
             "clock": client_checks.clock_problem(self.clock_offset_s),
-            "tenant-keys": client_checks.tenant_keys_problem(self._tenants()),
+            "tenant-keys": client_checks.tenant_keys_problem(tenants),
         }
         if (public := running.public) is not None:
             problems["public-certificate"] = dates_problem(
