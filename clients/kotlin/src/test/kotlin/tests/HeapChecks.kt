@@ -26,7 +26,7 @@ private val key = BackupKey(ByteArray(32) { 9 })
 /** It is longer than a segment, so that a stalled stream holds as much as it can. */
 private val longPhoto = ByteArray(1_100_000)
 
-/** Most photos are short, because the tests' core is not optimised. */
+/** Most photos are short, so that the test is quick. */
 private val photo = ByteArray(1000)
 
 internal fun main(arguments: Array<String>) {
