@@ -97,7 +97,7 @@ async def test_overload_excuses_only_a_listener_that_gives_no_turn(
             monkeypatch.setattr(self_check, "HANDSHAKE_S", 0.01)
         elif listener == "is gone":
             server.close()
-        config = SimpleNamespace(node_id=1, self_check_address="")
+        config = SimpleNamespace(node_id=1, self_check_address="", tenants=())
         running = SimpleNamespace(config=config, pair=tls_files.read(mesh.tls(1)), public=None)
         check = self_check.SelfCheck(
             SimpleNamespace(running=running), SimpleNamespace(current=mesh.cluster), None, list
