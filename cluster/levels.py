@@ -25,3 +25,9 @@ def unknown_level(level: int) -> str:
         f"the vault was finalized at level {level}, and this program knows levels up to"
         f" {HIGHEST_LEVEL}: run the release that finalized it, or a later one"
     )
+
+
+LINK_4: Final = 4
+"""The link version of release 0.9.0, which is the oldest that a node speaks."""
+LINK_5: Final = 5
+"""The newest link version. versions.md lists what only this version may carry."""

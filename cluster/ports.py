@@ -146,6 +146,14 @@ class Network(Protocol):
         """The peer's number of workers, as its link last told."""
         ...
 
+    def version_of(self, peer: NodeId) -> int:
+        """The lowest version among the links to the peer's workers; a link that is down has LINK_4.
+
+        The peer may come back with an older release. So ask in the same step of the event loop in
+        which the frame is sent: a frame never outlives the connection for which it was queued.
+        """
+        ...
+
     def fetch_snapshot(
         self,
         from_node: NodeId,

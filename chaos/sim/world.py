@@ -22,6 +22,7 @@ from chaos.sim.node import SimNode
 from chaos.sim.units import MS, SECOND
 from cluster.api import Applied, ProposalResult
 from cluster.host.host import Host
+from cluster.levels import LINK_4, LINK_5
 from cluster.raft.messages import HostFrame, Item, RaftMessages, decode_frame, encode_frame
 from cluster.raft.state import LEADER, Group
 from cluster.raft.worker_frames import split_frame
@@ -77,6 +78,9 @@ index of the sending worker.
 
 class World:
     """Five nodes (or three) and the links between them."""
+
+    old_links: frozenset[int] = frozenset()
+    """The nodes that speak only link 4, as release 0.9.0 does."""
 
     def __init__(
         self,
@@ -454,6 +458,11 @@ class SimNetwork:
     def workers_of(self, peer: NodeId) -> int:
         """The peer's number of workers."""
         return len(self.world.machines[peer].workers)
+
+    def version_of(self, peer: NodeId) -> int:
+        """The version of the links to the peer."""
+        is_new = self.world.old_links.isdisjoint((self.worker.id, peer))
+        return LINK_5 if is_new and self.world.reaches(self.worker, peer) else LINK_4
 
     def fetch_snapshot(
         self,

@@ -10,6 +10,7 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Final
 
+from cluster.levels import LINK_4, LINK_5
 from cluster.limits import MAX_FRAME_BYTES, MIB
 from cluster.types import check
 
@@ -24,7 +25,7 @@ CHANNELS: Final = (HOST_CHANNEL, SERVICE_CHANNEL)
 
 LINK_PATH: Final = "/peer/link"
 SNAPSHOT_PATH: Final = "/peer/snapshots"
-LINK_VERSIONS: Final = ("quorumvault-link-4",)
+LINK_VERSIONS: Final = {f"quorumvault-link-{version}": version for version in (LINK_5, LINK_4)}
 """The WebSocket subprotocols that a node offers, newest first (versions.md, Links)."""
 LIFE_HEADER: Final = "Quorumvault-Life"
 WORKER_HEADER: Final = "Quorumvault-Worker"

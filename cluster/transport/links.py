@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
+from cluster.levels import LINK_4
 from cluster.limits import SECOND
 from cluster.membership.cluster_file import extends
 from cluster.raft.worker_frames import FrameJoiner
@@ -314,6 +315,11 @@ class PeerLinks:
         bundle = self._outgoing.get(peer)
         return 1 if bundle is None else bundle.workers
 
+    def version_of(self, peer: NodeId) -> int:
+        """See `Network.version_of`. The answer holds for the frames of both channels."""
+        bundle = self._outgoing.get(peer)
+        return LINK_4 if bundle is None else min(link.version for link in bundle.links.values())
+
     async def read_clock(self, peer: NodeId) -> float | None:
         """See `OutgoingLink.read_clock`."""
         bundle = self._outgoing.get(peer)
@@ -404,6 +410,10 @@ class HostNetwork:
     def workers_of(self, peer: NodeId) -> int:
         """See `Network`."""
         return self._links.workers_of(peer)
+
+    def version_of(self, peer: NodeId) -> int:
+        """See `Network`."""
+        return self._links.version_of(peer)
 
     def fetch_snapshot(
         self,

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 import aiohttp
 
 from cluster.duties import Duty
+from cluster.levels import LINK_4
 from cluster.limits import MAX_FRAME_BYTES
 from cluster.transport import http_client, names
 from cluster.transport.certificates import CertificateError
@@ -151,6 +152,8 @@ class OutgoingLink:
         self.drops = 0
         self.failures = 0
         """The number of lost connections and failed attempts."""
+        self.version = LINK_4
+        """The link version of the present connection, or the oldest one while the link is down."""
         self.connects = 0
         self.frames = 0
         self.bytes = 0
@@ -280,6 +283,7 @@ class OutgoingLink:
         self._queued_bytes = 0
         self._wake_sender.clear()
         self._ping_due = False
+        self.version = LINK_4
         if self._liveness_timer is not None:
             self._liveness_timer.cancel()
         if self._connected:
@@ -381,7 +385,7 @@ class OutgoingLink:
             raise LinkLostError("this link is closing")
         tls = websocket.get_extra_info("ssl_object")
         self._verify(None if tls is None else tls.getpeercert(binary_form=True))
-        if websocket.protocol not in LINK_VERSIONS:
+        if websocket.protocol is None or websocket.protocol not in LINK_VERSIONS:
             raise LinkLostError(f"the peer speaks none of {', '.join(LINK_VERSIONS)}")
         try:
             self._on_worker(self, self._authorizer.counterpart(self._peer_greeting))
@@ -392,6 +396,7 @@ class OutgoingLink:
         connection.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         self._last_heard_at = asyncio.get_running_loop().time()
         self._schedule_liveness_check(self._last_heard_at + PING_EVERY_S)
+        self.version = LINK_VERSIONS[websocket.protocol]
         self.connects += 1
         self._connected = True
         if self.last_reason:

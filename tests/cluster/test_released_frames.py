@@ -41,7 +41,7 @@ FRAME = m.HostFrame(
 def as_sent() -> dict[str, str]:
     payload = m.encode_frame(FRAME)
     message = framing.head(framing.HOST_CHANNEL, payload) + payload
-    return {"link": framing.LINK_VERSIONS[0], "message": message.hex()}
+    return {"link": next(iter(framing.LINK_VERSIONS)), "message": message.hex()}
 
 
 @pytest.mark.parametrize("release", since("0.5.0"))
@@ -49,4 +49,5 @@ def test_a_frame_with_every_item_has_the_bytes_that_a_release_sends(release):
     released = json.loads((ROOT / "tests/support/cluster/released_frames.json").read_text())
     [(channel, payload)] = framing.frames(bytes.fromhex(released[release]["message"]))
     assert (channel, m.decode_frame(payload)) == (framing.HOST_CHANNEL, FRAME)
-    assert as_sent() == released[release]
+    assert as_sent()["message"] == released[release]["message"]
+    assert released[release]["link"] in framing.LINK_VERSIONS
