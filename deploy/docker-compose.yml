@@ -72,8 +72,10 @@ services:
       GRACE_S: ${QUORUMVAULT_GRACE_S:-}
       HOST_FOLDER: ${QUORUMVAULT_RUN:-} # by which `make` finds its files in a new clone
       HOST_PORTS: ${QUORUMVAULT_PORTS:-1}
+      LIMIT: ${QUORUMVAULT_LIMIT:-}
       MESH: ${QUORUMVAULT_NET:-172.30}.0
       PROJECT: ${COMPOSE_PROJECT_NAME}
+      SHARDS: ${QUORUMVAULT_SHARDS:-}
     volumes: &everything
       - ./config:/etc/quorumvault:ro
       - ceremony:/var/lib/quorumvault-ceremony

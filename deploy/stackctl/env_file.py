@@ -11,7 +11,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from stackctl.folder import write
-from stackctl.settings import VARIABLES, Settings
+from stackctl.settings import PERMANENT, VARIABLES, Settings
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -20,15 +20,7 @@ if TYPE_CHECKING:
 _ASSIGNMENT: Final = re.compile(
     r"""\s*(?:export\s+)?(\w+)\s*=\s*(?:'(.*?)'|"(.*?)"|(.*?))(?:\s+#.*)?\s*"""
 )
-_UNCHANGED: Final = (
-    "net",
-    "ports",
-    "cluster_name",
-    "grace_s",
-    "image",
-    "monitoring_image",
-    "backup_keep",
-)
+_UNCHANGED: Final = (*PERMANENT, "ports", "image", "monitoring_image", "backup_keep")
 """The settings whose value is that of the variable QUORUMVAULT_NAME."""
 
 

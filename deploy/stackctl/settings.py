@@ -12,6 +12,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 DEFAULT_PROJECT: Final = "quorumvault"
+PERMANENT: Final = ("net", "cluster_name", "grace_s", "limit", "shards")
+"""The settings that the vault's cluster file has for good."""
 
 
 @dataclass(frozen=True)
@@ -22,6 +24,9 @@ class Settings:
     ports: str = "1"
     cluster_name: str = "quorumvault"
     grace_s: str = "86400"
+    limit: str = "10"
+    shards: str = "16"
+    witness: str = "no"
     image: str = "quorumvault:local"
     monitoring_image: str = "quorumvault-monitoring:local"
     prebuilt: str = "none"
@@ -95,6 +100,9 @@ VARIABLES: Final = {
         r"(?!120$)[1-9]\d{0,3}|[1-7]\d{4}|8[0-5]\d{3}|86[0-3]\d\d|86400",
         "seconds, 1 to 86400, but not 120, which a vault reads as a day",
     ),
+    "limit": Variable("QUORUMVAULT_LIMIT", r"[1-9]\d?|100", "a number of guesses, 1 to 100"),
+    "shards": Variable("QUORUMVAULT_SHARDS", rf"(?!0){_OCTET}|256", "a number of shards, 1 to 256"),
+    "witness": Variable("WITNESS", *_YES_NO),
     "image": Variable("QUORUMVAULT_IMAGE", *_IMAGE),
     "monitoring_image": Variable("QUORUMVAULT_MONITORING_IMAGE", *_IMAGE),
     "prebuilt": Variable("PREBUILT", r"none|\w[\w./:-]*:[\w.-]+", "REGISTRY/NAME:TAG, or none"),
@@ -141,8 +149,11 @@ def merge(saved: Settings, environment: Mapping[str, str]) -> Settings:
 
 def check_change(old: Settings, new: Settings, *, running: bool) -> None:
     """Refuse a change that an existing vault cannot make one node at a time."""
-    permanent = "its cluster file has that value for good: leave the variable out"
-    reasons = dict.fromkeys(("net", "cluster_name", "grace_s"), permanent)
+    reasons = dict.fromkeys(
+        PERMANENT,
+        "that cannot change: leave the variable out, or create a new vault, either after 'make "
+        "down' has destroyed this one, or beside it (deploy/README.md)",
+    )
     if running:
         reasons["ports"] = "its clients use those ports: to change them, 'make stop' first"
     for key, reason in reasons.items():

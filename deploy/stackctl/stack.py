@@ -9,7 +9,7 @@ import os
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from stackctl import DEPLOY, SEATS, StackError, env_file, folder, say, settings, volumes
 from stackctl.docker import compose_program, containers, docker, image_id, listed, must, run
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from stackctl.volumes import Cluster
+
+_OVERRIDE: Final = "docker-compose.override.y*ml"
 
 
 def lock_file(project: str) -> Path:
@@ -92,8 +94,7 @@ class Stack:
         self.read_volumes()
         self._forget_deleted_vault()
         if cluster := self.cluster:
-            old = replace(self.state.settings, net=cluster.net, cluster_name=cluster.name)
-            old = replace(old, grace_s=str(cluster.grace_s))
+            old = replace(self.state.settings, **cluster.permanent)
             self.settings = settings.merge(settings.merge(old, edited), os.environ)
             settings.check_change(old, self.settings, running=bool(self.running_seats()))
 
@@ -167,8 +168,10 @@ class Stack:
         files = [DEPLOY / "docker-compose.yml"]
         if wanted.wan != "none":
             files.append(DEPLOY / "docker-compose.wan.yml")
+        if wanted.witness == "yes":
+            files.append(DEPLOY / "docker-compose.witness.yml")
         if self._is_usual:
-            files += DEPLOY.glob("docker-compose.override.y*ml")
+            files += DEPLOY.glob(_OVERRIDE)
         if wanted.overrides != "none":
             files += map(Path, wanted.overrides.split(":"))
         if pinned := {service: {"image": image} for service, image in self.state.images.items()}:
@@ -180,10 +183,8 @@ class Stack:
     def variables(self) -> dict[str, str]:
         """What Compose needs to make the wanted containers; empty values stand for defaults."""
         files, edited = self._files(), env_file.read(self.env_file)
-        has_more_files = self.state.images or {self.settings.wan, self.settings.overrides} != {
-            "none"
-        }
-        is_plain = self._is_usual and not has_more_files
+        found_by_compose = [DEPLOY / "docker-compose.yml", *DEPLOY.glob(_OVERRIDE)]
+        is_plain = self._is_usual and files == found_by_compose
         found = env_file.to_variables(self.settings) | {
             "COMPOSE_PROJECT_NAME": self.project,
             "COMPOSE_FILE": "" if is_plain else ":".join(map(str, files)),

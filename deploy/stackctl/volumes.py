@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from stackctl import SEATS, StackError
+from stackctl.settings import PERMANENT
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -32,9 +33,8 @@ class Cluster(NamedTuple):
     """What the commands need of `cluster.json`; `ids` has the node of each seat."""
 
     cluster_id: str
-    name: str
-    net: str
-    grace_s: int
+    permanent: dict[str, str]
+    """The values of `settings.PERMANENT`."""
     level: int
     ids: dict[int, int]
 
@@ -60,11 +60,13 @@ class Content:
         if not {"complete", "cluster/cluster.json"} <= ceremony.keys():
             return None
         found = json.loads(ceremony["cluster/cluster.json"])
+        found["cluster_name"] = found["name"]
+        found["net"] = found["nodes"][0]["peer"].rsplit(".", 2)[0]
+        if found["grace_s"] == 120:
+            found["grace_s"] = 86_400  # as nodes read it
         return Cluster(
             cluster_id=found["cluster_id"],
-            name=found["name"],
-            net=found["nodes"][0]["peer"].rsplit(".", 2)[0],
-            grace_s=86_400 if found["grace_s"] == 120 else found["grace_s"],  # as nodes read it
+            permanent={key: str(found[key]) for key in PERMANENT},
             level=found.get("level", 1),
             ids={each["seat"]: each["id"] for each in found["nodes"]},
         )

@@ -9,13 +9,15 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from cluster.membership.cluster_file import MAX_LIMIT, MAX_SHARDS
 from node.monitoring.verdict import Silent
-from stackctl import StackError, env_file, folder, health
+from quorumvault.admin import create
+from stackctl import StackError, env_file, folder, health, volumes
 from stackctl.docker import Container
 from stackctl.health import Problem, next_to_restart, problem_at
 from stackctl.recovery import check_same_restore, describe_restore
 from stackctl.rollout import entries
-from stackctl.settings import VARIABLES, Settings, check_change, chosen_seats, merge
+from stackctl.settings import PERMANENT, VARIABLES, Settings, check_change, chosen_seats, merge
 from tests.support import ROOT
 from tests.support.deploy.restart_cases import STACK_CASES
 from tests.support.node.five_reports import changed, failing, five
@@ -48,6 +50,11 @@ def test_a_setting_is_kept_until_it_is_changed(tmp_path):
         ("BACKUP_KEEP", "0"),
         ("QUORUMVAULT_GRACE_S", "120"),
         ("QUORUMVAULT_GRACE_S", "86401"),
+        ("QUORUMVAULT_LIMIT", "0"),
+        ("QUORUMVAULT_LIMIT", str(MAX_LIMIT + 1)),
+        ("QUORUMVAULT_SHARDS", "0"),
+        ("QUORUMVAULT_SHARDS", str(MAX_SHARDS + 1)),
+        ("WITNESS", "1"),
     ],
 )
 def test_a_bad_value_is_refused_by_its_name(name, value):
@@ -61,12 +68,27 @@ def test_the_state_file_has_no_setting_that_was_not_given(tmp_path):
     assert json.loads((tmp_path / folder.STATE_FILE).read_text())["settings"] == {"wan": "europe"}
 
 
-def test_a_stopped_vault_may_change_its_ports_but_not_its_network_or_grace_period():
+def test_a_vault_may_change_its_witness_and_when_stopped_its_ports():
+    check_change(Settings(), Settings(witness="yes"), running=True)
     check_change(Settings(), Settings(ports="2"), running=False)
-    with pytest.raises(StackError, match="QUORUMVAULT_NET"):
-        check_change(Settings(), Settings(net="172.31"), running=False)
-    with pytest.raises(StackError, match="QUORUMVAULT_GRACE_S is 5, but the vault has 86400"):
-        check_change(Settings(), merge(Settings(), {"QUORUMVAULT_GRACE_S": "5"}), running=False)
+
+
+@pytest.mark.parametrize("key", PERMANENT)
+def test_a_vault_keeps_what_its_cluster_file_has_and_another_value_needs_a_new_vault(key):
+    file = {"cluster_id": "x", "name": "mine", "grace_s": 5, "limit": 3, "shards": 2}
+    file["nodes"] = [{"id": 1, "seat": 1, "peer": "10.9.0.11:7443"}]
+    files = {"complete": b"", "cluster/cluster.json": json.dumps(file).encode()}
+    content = volumes.Content({f"{volumes.CEREMONY}/{name}": files[name] for name in files})
+    has = Settings(**content.cluster.permanent)
+    assert has == Settings(net="10.9", cluster_name="mine", grace_s="5", limit="3", shards="2")
+    name, default = VARIABLES[key].name, getattr(Settings(), key)
+    with pytest.raises(StackError, match=f"{name} is {default}, but the vault has .* 'make down'"):
+        check_change(has, merge(has, {name: default}), running=False)
+
+
+def test_the_defaults_are_those_with_which_a_vault_is_created():
+    defaults = (create.DEFAULT_GRACE_S, create.DEFAULT_LIMIT, create.DEFAULT_SHARDS)
+    assert (Settings.grace_s, Settings.limit, Settings.shards) == tuple(map(str, defaults))
 
 
 def test_seats_keep_their_order_and_duplicates_are_dropped():
@@ -200,6 +222,7 @@ def test_the_keys_of_another_vault_are_moved_aside_and_not_overwritten(tmp_path)
     [
         Settings(),
         Settings(net="10.9", ports="2", wan="world", renew="no", backup_url="/mnt/my backups #1"),
+        Settings(grace_s="5", limit=str(MAX_LIMIT), shards=str(MAX_SHARDS)),
         Settings(grafana="yes", backup_url="s3://bucket/vault", backup_keep="48"),
     ],
 )

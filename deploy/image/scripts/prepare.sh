@@ -26,7 +26,7 @@ create() {
     quietly quorumvault cluster create cluster --name "$CLUSTER_NAME" --shares-dir words \
         --node "frankfurt@$MESH.11" --node "amsterdam@$MESH.12" --node "paris@$MESH.13" \
         --node "dublin@$MESH.14" --node "stockholm@$MESH.15" \
-        ${GRACE_S:+--grace=$GRACE_S} ${CLUSTER_OPTIONS:-}
+        ${GRACE_S:+--grace=$GRACE_S} ${LIMIT:+--limit=$LIMIT} ${SHARDS:+--shards=$SHARDS} ${CLUSTER_OPTIONS:-}
     mkdir tenant
     openssl genpkey -algorithm ed25519 -out tenant/private.pem
     openssl pkey -in tenant/private.pem -pubout -out tenant/public.pem
@@ -118,6 +118,10 @@ hand_out_config() {
 [ -e complete ] || create
 grep -qF "\"$MESH.11:" cluster/cluster.json ||
     fail "the vault was created on other networks than $MESH.0/24: set QUORUMVAULT_NET in deploy/.env to the value that it had, and run 'docker compose down' before the next 'up'"
+for name in GRACE_S LIMIT SHARDS; do
+    [[ -z ${!name:-} ]] || { has=$(field "${name,,}" cluster) && [[ ${!name} == "$has" ]]; } ||
+        fail "QUORUMVAULT_$name is ${!name}, but the vault has $has, and that cannot change: remove the variable from deploy/.env, or create a new vault after 'docker compose down -v' has deleted this one"
+done
 publish
 [ -e founded ] || found
 
