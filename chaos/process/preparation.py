@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 from typing import TYPE_CHECKING, Final
@@ -18,7 +19,7 @@ from chaos.process.node_library import ANOTHER_FOLDER, is_loaded, why_no_library
 from chaos.process.slow_hsm import SlowHsm
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
     from pathlib import Path
 
     from chaos.active_faults import ActiveFaults
@@ -143,3 +144,12 @@ class Preparation:
             clock.close()
         for disk in self.disks.values():
             disk.unmount()
+
+
+async def to_its_end(work: Callable[..., None], *arguments: object) -> None:
+    """Run `work` in a thread. Even if this is cancelled, no mount appears after it has returned."""
+    done = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
+    try:
+        await asyncio.shield(done)
+    finally:
+        await asyncio.wait([done])

@@ -23,7 +23,7 @@ from chaos.process.disk import (
     why_no_mount,
 )
 from chaos.process.disk_shim import build
-from chaos.process.driver import ProcessDriver
+from chaos.process.new_nodes import NewNodes
 from chaos.process.replacement import still_joining
 from cluster.ports import Batch
 from cluster.storage.format import StoreDamagedError
@@ -171,15 +171,15 @@ def test_a_new_node_counts_as_down_until_it_votes_in_every_shard(tmp_path, monke
         statuses = staticmethod(lambda: answers)
 
     monkeypatch.setattr(AdminClient, "from_connection", lambda _path: Told)
-    driver = ProcessDriver(tmp_path)
-    monkeypatch.setattr(ProcessDriver, "connection_file", tmp_path / "connection.json")
-    driver._joining = {6}
+    nodes = SimpleNamespace(cluster=ProcessCluster(tmp_path, "demo", "none"))
+    new_nodes = NewNodes(nodes, print, print)
+    new_nodes.joining = {6}
     for voters, joining in (([1, 2, 3, 5], {6}), ([1, 2, 3, 5, 6], set())):
         groups = [SimpleNamespace(voters=each) for each in ([1, 2, 3, 5, 6], voters)]
         answers[1] = SimpleNamespace(groups=groups)
         answers[2] = Silent("dead")
-        driver._update_joining()
-        assert driver._joining == joining
+        new_nodes.update_joining()
+        assert new_nodes.joining == joining
 
 
 def test_the_end_of_a_run_waits_only_for_successors_that_are_still_members():
