@@ -213,19 +213,19 @@ class Listener:
         else:
             self._pacer.arrive(accepted)
 
-    def _open_unless_left(self, accepted: socket.socket) -> bool:
+    def _open_unless_left(self, accepted: socket.socket, held_s: float) -> bool:
         if _has_hung_up(accepted):
             accepted.close()
             return False
-        self._open_connection(accepted)
+        self._open_connection(accepted, held_s=held_s)
         return True
 
     def _open_connection(
-        self, accepted: socket.socket, pacer: HandshakePacer | None = None
+        self, accepted: socket.socket, pacer: HandshakePacer | None = None, held_s: float = 0.0
     ) -> None:
         """Begin the handshake, or else pass the connection to `pacer` when its client speaks."""
         accepted.setblocking(False)
-        connection = _Connection(self, accepted, self._make())
+        connection = _Connection(self, accepted, self._make(), held_s)
         self._open[connection] = None
         task = self._loop.create_task(
             self._begin(connection, accepted)
@@ -312,7 +312,7 @@ class _Connection(asyncio.Protocol):
     """One accepted connection; passes everything to aiohttp's protocol."""
 
     def __init__(
-        self, listener: Listener, accepted: socket.socket, inner: asyncio.Protocol
+        self, listener: Listener, accepted: socket.socket, inner: asyncio.Protocol, held_s: float
     ) -> None:
         self._listener = listener
         self._socket = accepted
@@ -327,6 +327,8 @@ class _Connection(asyncio.Protocol):
         """The bytes that the other end had at the last look, if progress extends the deadline."""
         self._timer: asyncio.TimerHandle | None = None
         self.sent_after_ns = time.monotonic_ns()
+        self.waiting_since: float | None = time.monotonic() - held_s
+        """When the client began to connect, until it has its first answer."""
 
     @property
     def is_made(self) -> bool:
@@ -356,7 +358,7 @@ class _Connection(asyncio.Protocol):
 
     def answered(self) -> None:
         """The answer is ready, and is written next."""
-        self._request = None
+        self._request = self.waiting_since = None
         self.sent_after_ns = time.monotonic_ns()
         self._deadline = time.monotonic() + UNREAD_S
         if self._listener.serves_files:
@@ -419,6 +421,16 @@ def sent_after_ns(request: web.BaseRequest) -> int:
     """
     connection = _connection_of(request)
     return 0 if connection is None else connection.sent_after_ns
+
+
+def waiting_since(request: web.BaseRequest) -> float:
+    """The moment of the monotonic clock since which the client has waited for this answer.
+
+    A client may have written a connection's first request before the handshake, for which a busy
+    node lets it wait.
+    """
+    connection = _connection_of(request)
+    return (connection and connection.waiting_since) or time.monotonic()
 
 
 def client_has_left(request: web.BaseRequest) -> bool:

@@ -46,14 +46,15 @@ class HandshakePacer:
     """Stands before one worker's client listener; used on the event loop.
 
     Attributes:
-        begin: begins the handshake of a connection; false if its client has left.
+        begin: begins the handshake of a connection that has waited so many seconds; false if its
+            client has left.
 
     """
 
     def __init__(self, refusals: Refusals, clock: Callable[[], float] = time.monotonic) -> None:
         self._refusals = refusals
         self._clock = clock
-        self.begin: Callable[[socket.socket], bool] = lambda _connection: False
+        self.begin: Callable[[socket.socket, float], bool] = lambda _connection, _held_s: False
         self._credits: float = SAVED_CREDITS
         self._punctual_ticks = 0
         self._waiting: deque[tuple[float, socket.socket]] = deque()
@@ -88,5 +89,6 @@ class HandshakePacer:
     def _earn(self, earned: float) -> None:
         self._credits = min(self._credits + earned, SAVED_CREDITS + self._punctual_ticks)
         while self._waiting and self._credits >= 1:
-            if self.begin(self._waiting.pop()[1]):
+            came, accepted = self._waiting.pop()
+            if self.begin(accepted, self._clock() - came):
                 self._credits -= 1

@@ -8,17 +8,22 @@ until its client was about to leave, and the vault would charge guesses for answ
 reads. A request that gets no turn is refused only after WAIT_S, because a quick refusal would send
 its client to the other nodes, which share the same HSMs and disks.
 
+An overloaded worker also refuses a new call whose turn comes too late for its caller's deadline.
+That is all that a deadline does, so a caller gains nothing by naming a false one.
+
 A request that is refused here was not proposed, so its problem has `charged: no` (I12).
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from node.admission.call_time import CallTime
 from node.admission.limit import CallLimit
 from node.admission.lines import Arrivals, Lines
 from node.admission.report import AdmissionReport, Refusals
@@ -49,10 +54,12 @@ class _Request:
     account: bytes
     continues: Callable[[], bool]
     places: int
-    admitted: asyncio.Future[bool]
+    deadline: float
+    decided: asyncio.Future[None]
     has_priority: bool = False
     is_waiting: bool = False
     is_running: bool = False
+    is_late: bool = False
     log_s: float = 0.0
 
 
@@ -98,6 +105,7 @@ class CallQueue:
         self._new = _Kind(limit=CallLimit(for_new_calls=True))
         self._continuing = _Kind(CONTINUING_FACTOR)
         self._arrivals = Arrivals()
+        self._call_time = CallTime()
         self._forwarded = 0
         self._with_priority: set[bytes] = set()
         """The accounts of which a request with priority runs or waits; each has one at most."""
@@ -120,18 +128,25 @@ class CallQueue:
 
     @asynccontextmanager
     async def turn(
-        self, tenant: str, account: bytes, continues: Callable[[], bool], places: int = 1
+        self,
+        tenant: str,
+        account: bytes,
+        continues: Callable[[], bool],
+        places: int = 1,
+        left_s: float = math.inf,
     ) -> AsyncIterator[None]:
         """Run a request in its turn. `continues` says whether its call has begun by now.
 
-        As a new call it takes `places`, and begins as soon as one of them is free.
+        As a new call it takes `places`, and begins as soon as one of them is free. Its caller will
+        give up after `left_s`.
 
         Raises:
             Problem: 429, the request got no turn.
 
         """
         loop = asyncio.get_running_loop()
-        request = _Request(tenant, account, continues, places, loop.create_future())
+        came = loop.time()
+        request = _Request(tenant, account, continues, places, came + left_s, loop.create_future())
         priority = self._deserves_priority(request)
         self._make_room(tenant, account, priority=priority)
         self._enter(request, priority=priority)
@@ -145,9 +160,11 @@ class CallQueue:
                 yield
             finally:
                 _current.set(None)
-                running = (taken_before + kind.taken) / 2
-                kind.limit.learn(running, loop.time() - began, request.log_s, request.places)
-                self.on_finished(not request.has_priority)
+                running, now = (taken_before + kind.taken) / 2, loop.time()
+                kind.limit.learn(running, now - began, request.log_s, request.places)
+                is_new = not request.has_priority
+                self._call_time.learn(now, now - (began if is_new else came), began_a_call=is_new)
+                self.on_finished(is_new)
         finally:
             self._leave(request)
 
@@ -241,23 +258,35 @@ class CallQueue:
 
     def _decide(self, request: _Request, *, admitted: bool) -> None:
         self._stop_waiting(request)
-        if request.admitted.done():  # it has its decision, or its client has just left
+        if request.decided.done():  # it has its decision, or its client has just left
             return
-        request.admitted.set_result(admitted)
-        if admitted:
+        request.decided.set_result(None)
+        request.is_late = admitted and self._is_late(request)
+        if admitted and not request.is_late:
             request.is_running = True
             self._count_running(request, 1)
 
+    def _is_late(self, request: _Request) -> bool:
+        """A call that has begun is never late, even if its account's priority is taken."""
+        now = asyncio.get_running_loop().time()
+        return (
+            request.deadline - now < self._call_time.needed_s(now)
+            and self.refusals.short() is not None
+            and not (request.has_priority or request.continues())
+        )
+
     async def _wait(self, request: _Request) -> None:
-        if not request.admitted.done():
+        if not request.decided.done():
             loop = asyncio.get_running_loop()
             timer = loop.call_later(WAIT_S, lambda: self._decide(request, admitted=False))
             try:
-                await request.admitted
+                await request.decided
             finally:
                 timer.cancel()
         if not request.is_running:
-            self.refusals.count(request.account, self._kind_of(request).limit.short)
+            # Otherwise callers that name a short time could keep the worker overloaded for ever.
+            caller = None if request.is_late else request.account
+            self.refusals.count(caller, self._kind_of(request).limit.short)
             raise Problem(
                 Code.BUSY,
                 "the vault is overloaded and has not begun this request; nothing was charged, "

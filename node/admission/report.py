@@ -40,8 +40,13 @@ class Refusals:
         self._latest: OrderedDict[object, tuple[float, Resource]] = OrderedDict()
 
     def count(self, caller: object, short: Resource) -> None:
-        """Count a request that got no turn, or a connection that got no handshake."""
+        """Count a request that got no turn, or a connection that got no handshake.
+
+        Without a `caller`, the refusal is no sign of overload.
+        """
         self.counts[short] += 1
+        if caller is None:
+            return
         self._latest[caller] = self._clock(), short
         self._latest.move_to_end(caller)
         if len(self._latest) > CALLERS:

@@ -46,6 +46,8 @@ class Call(Struct, array_like=True, gc=False):
     body: bytes
     sent_after_ns: int
     """See `node.listeners.sent_after_ns`; all workers have the same monotonic clock."""
+    deadline: float
+    """When the client will give up, on that clock; infinite if it has not said so."""
 
 
 class _Refusal(Struct, array_like=True, gc=False):

@@ -10,6 +10,7 @@ steps after the token run in the worker that has the account's shard.
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import re
 import time
@@ -31,7 +32,7 @@ from node.api.forwarding import Call, Forwarder, charged_if_lost
 from node.api.openapi import document
 from node.api.operations import OPERATIONS, ApiOperation
 from node.api.priority import continues_a_call
-from node.listeners import client_has_left, sent_after_ns
+from node.listeners import client_has_left, sent_after_ns, waiting_since
 from node.monitoring.guess_sources import GuessSources
 from node.problems import PROBLEM_CONTENT_TYPE, Charged, Code, Problem, malformed
 from quorumvault_engines.api import (
@@ -68,6 +69,7 @@ BODY_TIMEOUT_S: Final = 10.0
 JSON: Final = "application/json"
 UNKNOWN_PATH: Final = "(unknown)"
 _REQUEST_ID: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
+_ID_WITH_TIME_LEFT: Final = re.compile(r"[0-9a-f]{32}\.[0-9a-f]{8}\.([1-9][0-9]{0,6})ms")
 _PATH_WITH_ID: Final = re.compile(r"/v1/(registration|attempt)s/([^/]*)(.*)", re.DOTALL)
 _ANY_TEXT: Final = "surrogatepass"
 """aiohttp gives bytes that are not UTF-8 as lone surrogates."""
@@ -198,9 +200,7 @@ class Api:
             if isinstance(call.caller, bytes):
                 authorization = call.caller.decode(errors=_ANY_TEXT)
                 return await self._perform_for_tenant(operation, authorization, query)
-            return await self._perform(
-                operation, call.caller, path_id, query, call.body, call.sent_after_ns
-            )
+            return await self._perform(operation, call.caller, path_id, query, call)
         except Exception as error:  # noqa: BLE001 - ends the request
             raise self._problem(error, operation, f"{call.method} {path}") from None
 
@@ -248,13 +248,12 @@ class Api:
         if "pins" in query:
             self._check_pins(decode_query(query, operation.query, operation.options).get("pins"))
         caller = self._tokens.caller(request.headers.get("Authorization"), operation.scopes)
-        workers = self._workers
+        workers, call = self._workers, _call(request, caller, body)
         with self._counting_source(request, operation, caller):
             if workers is None or (owner := workers.owner(caller.record_id)) == workers.index:
-                sent_after = sent_after_ns(request)
-                return await self._perform(operation, caller, path_id, query, body, sent_after)
+                return await self._perform(operation, caller, path_id, query, call)
             with self._queue.forwarded():
-                return await workers.ask(owner, operation, _call(request, caller, body))
+                return await workers.ask(owner, operation, call)
 
     @contextmanager
     def _counting_source(
@@ -285,13 +284,7 @@ class Api:
             raise Problem(Code.BUSY, detail, retry_after_s=0, overloaded=True)
 
     async def _perform(
-        self,
-        operation: ApiOperation,
-        caller: Caller,
-        path_id: list[str],
-        query: str,
-        body: bytes,
-        sent_after: int,
+        self, operation: ApiOperation, caller: Caller, path_id: list[str], query: str, call: Call
     ) -> bytes:
         record_id = caller.record_id
         self._rate.admit(record_id)
@@ -300,15 +293,16 @@ class Api:
         arguments: list[Any] = [decode_id(*path_id)] if path_id else []
         fields = None
         if operation.body is not None:
-            arguments.append(fields := decode_body(operation.body, body))
-        elif body:
+            arguments.append(fields := decode_body(operation.body, call.body))
+        elif call.body:
             raise malformed("body", "this call has none; leave it out")
         continues = partial(continues_a_call, self._context, record_id, fields, self._shares)
         places = REGISTRATION_PLACES if operation.name == "startRegistration" else 1
-        async with self._queue.turn(caller.tenant, record_id, continues, places):
+        left_s = call.deadline - time.monotonic()
+        async with self._queue.turn(caller.tenant, record_id, continues, places, left_s):
             self._intake.check()  # a drain may have begun while the request waited
             if operation.name == "attempt":
-                attempt = Attempt(self._context, caller, arguments[0], sent_after)
+                attempt = Attempt(self._context, caller, arguments[0], call.sent_after_ns)
                 return encode(await self._counted(caller.tenant, attempt.answer()))
             answer = await _HANDLERS[operation.name](self._context, caller, *arguments, **named)
             if operation.name == "prove":
@@ -460,7 +454,13 @@ def _too_large(limit: int) -> Problem:
 
 def _call(request: web.BaseRequest, caller: Caller | bytes, body: bytes) -> Call:
     target = request.raw_path.encode(errors=_ANY_TEXT)
-    return Call(request.method, target, caller, body, sent_after_ns(request))
+    return Call(request.method, target, caller, body, sent_after_ns(request), _deadline(request))
+
+
+def _deadline(request: web.BaseRequest) -> float:
+    """When the client will give up, if the request's id says so (client.md, HTTP)."""
+    found = _ID_WITH_TIME_LEFT.fullmatch(request.headers.get("X-Request-Id", ""))
+    return math.inf if found is None else waiting_since(request) + int(found[1]) / 1000
 
 
 def _request_id(request: web.BaseRequest) -> str:

@@ -697,6 +697,31 @@ async def test_an_attempt_is_counted_only_if_its_pins_are_those_of_the_vault(edg
     assert (await edge.ask("GET", f"/v1/record?pins={pins}"))[1]["guesses_remaining"] == 9
 
 
+@pytest.mark.parametrize(
+    ("ending", "is_refused"),
+    [(".1ms", True), (".900ms", True)]
+    + [(each, False) for each in ("", ".30000ms", ".9", ".9m", ".0ms", ".-1ms", ".1.5ms", ".ms")]
+    + [(each, False) for each in (".nanms", ".\u0661ms", ".1ms-edge", f".{'9' * 5000}ms")],
+    ids=lambda value: ascii(value)[:12],
+)
+async def test_an_overloaded_node_charges_no_attempt_whose_id_names_too_little_time(
+    edge, vault, ending, is_refused
+):
+    phone = DirectPhone(vault)
+    await phone.register()
+    for caller in range(3):
+        vault.nodes[1].assembly.queue.refusals.count(caller, "cpu")
+    attempt = ("POST", "/v1/attempts", {"ke1": b64u_encode(phone.guess()[1])})
+    headers, entries = {"X-Request-Id": f"{'a' * 32}.00000001{ending}"}, len(vault.log.entries)
+    if is_refused:
+        body = await edge.problem(*attempt, headers=headers)
+        assert (body["code"], body["charged"], body["overloaded"]) == ("busy", "no", True)
+        assert len(vault.log.entries) == entries
+        await edge.ask(*attempt)
+    status, body, _ = await edge.ask(*attempt, headers=headers)
+    assert (status, body["replayed"], body["guesses_remaining"]) == (200, is_refused, LIMIT - 1)
+
+
 async def test_an_overloaded_node_says_so_and_still_finishes_what_it_has_charged(
     edge, vault, monkeypatch
 ):

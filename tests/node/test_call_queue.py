@@ -1,11 +1,13 @@
 """Who gets a turn when more calls arrive than a worker can serve (I14), in virtual time."""
 
 import asyncio
+import math
 import random
 from collections import Counter
 
 import pytest
 
+from node.admission.call_time import DEVICE_S, HALF_LIFE_S, CallTime
 from node.admission.limit import FIRST_LIMIT, CallLimit
 from node.admission.queue import REGISTRATION_PLACES, WAIT_S, CallQueue, waited_for_log
 from node.admission.report import LATELY_S, Refusals
@@ -24,17 +26,21 @@ class Callers:
         self.queue._new.limit.learn = self.queue._continuing.limit.learn = lambda *_: None
         self.begun, self.order, self.refused, self.tasks = set(), [], [], []
 
-    async def _request(self, name, seconds):
+    async def _request(self, name, seconds, left_s=math.inf):
         try:
-            async with self.queue.turn(name[0], name.encode(), lambda: name in self.begun):
+            async with self.queue.turn(
+                name[0], name.encode(), lambda: name in self.begun, left_s=left_s
+            ):
                 self.order.append(name)
                 await pass_time(seconds)
         except Problem as problem:
             self.refused.append(name)
             return problem
 
-    async def send(self, names, seconds=1):
-        self.tasks += [asyncio.create_task(self._request(x, seconds)) for x in names.split()]
+    async def send(self, names, seconds=1, left_s=math.inf):
+        self.tasks += [
+            asyncio.create_task(self._request(name, seconds, left_s)) for name in names.split()
+        ]
         await pass_time(0.001)
 
     async def flood(self, seconds):
@@ -43,10 +49,18 @@ class Callers:
             await self.send(f"a{len(self.tasks)}")
             await pass_time(0.249)
 
-    async def refusal(self, name):
+    async def overload(self):
+        """Afterwards the queue is idle but overloaded, and a call needs 2 s and DEVICE_S."""
+        await self.send("c-first")
+        await self.queue.until_idle()
+        self.order.clear()
+        for caller in range(3):
+            self.queue.refusals.count(caller, "cpu")
+
+    async def refusal(self, name, left_s=math.inf):
         """The wait of a request that gets no turn, and its Retry-After."""
         began = now()
-        problem = await self._request(name, 1)
+        problem = await self._request(name, 1, left_s)
         assert (problem.code, problem.charged, problem.overloaded) == (Code.BUSY, Charged.NO, True)
         return round(now() - began), problem.retry_after_s
 
@@ -152,6 +166,81 @@ async def test_only_refusals_of_several_accounts_are_reported_as_overload(sent, 
     assert sum(report.turned_away.values()) == len(sent.split())
     await pass_time(LATELY_S)
     assert callers.queue.report().short is None
+
+
+@pytest.mark.parametrize(
+    ("ahead", "left_s", "is_served"), [("", 1.9, False), ("", 2.1, True), ("a0", 2.1, False)]
+)
+@in_virtual_time
+async def test_an_overloaded_worker_begins_a_call_only_if_it_can_end_in_time(
+    ahead, left_s, is_served
+):
+    callers = Callers()
+    await callers.overload()
+    await callers.send(ahead)
+    await callers.send("a1", left_s=left_s + DEVICE_S)
+    assert ("a1" in await callers.served()) == is_served
+
+
+@in_virtual_time
+async def test_a_late_call_is_refused_uncharged_and_the_next_one_gets_its_place():
+    callers = Callers()
+    await callers.overload()
+    await callers.send("a0 a1")
+    assert await callers.refusal("a2", left_s=3) == (1, 30 - WAIT_S)
+    assert (await callers.served(), round(now())) == ("a0 a1", 3)
+
+
+@pytest.mark.parametrize("left_s", [-5, 0.001, 6])
+@in_virtual_time
+async def test_a_worker_that_is_slow_but_not_overloaded_ignores_deadlines(left_s):
+    callers = Callers()
+    await callers.send("a0 a1 a2", seconds=4, left_s=left_s)
+    assert await callers.served() == "a0 a2 a1"
+
+
+@in_virtual_time
+async def test_a_call_that_has_begun_is_never_late_with_or_without_priority():
+    callers = Callers()
+    await callers.overload()
+    callers.begun.add("a1")
+    await callers.send("a0")
+    await callers.send("a1", seconds=5, left_s=0.001)
+    await callers.send("a1", left_s=0.001)
+    assert await callers.served() == "a0 a1 a1"
+
+
+@pytest.mark.parametrize("left_s", [8, 10**4])
+@in_virtual_time
+async def test_a_deadline_gains_no_better_place(left_s):
+    callers = Callers()
+    await callers.overload()
+    await callers.send("a0 a1")
+    await callers.send("a2", left_s=left_s)
+    await callers.send("a3")
+    assert await callers.served() == "a0 a3 a2 a1"
+
+
+@in_virtual_time
+async def test_late_calls_are_counted_but_do_not_keep_a_worker_overloaded():
+    callers = Callers()
+    await callers.overload()
+    for number in range(round(LATELY_S)):
+        await callers.refusal(f"a{number}", left_s=0.001)
+        await pass_time(1.001)
+    report = callers.queue.report()
+    assert (report.short, sum(report.turned_away.values())) == (None, 3 + LATELY_S)
+
+
+def test_the_time_for_a_call_follows_the_slowest_requests_and_fades():
+    call_time = CallTime()
+    call_time.learn(0, 2, began_a_call=True)
+    assert call_time.needed_s(0) == 2 + DEVICE_S + 2
+    call_time.learn(0, 6, began_a_call=False)
+    for began_a_call in (True, False):
+        call_time.learn(0, 0.001, began_a_call=began_a_call)
+    assert call_time.needed_s(0) == 2 + DEVICE_S + 6
+    assert call_time.needed_s(HALF_LIFE_S) == 1 + DEVICE_S + 3
 
 
 @pytest.mark.parametrize("flood", ["a1 " * 100, " ".join(f"a{n}" for n in range(100))])

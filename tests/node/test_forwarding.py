@@ -97,9 +97,18 @@ async def test_the_owning_worker_learns_how_early_the_request_may_have_been_sent
     assert (status, body["replayed"]) == (200, False)
 
 
+@pytest.mark.parametrize(("left_ms", "status"), [(900, 429), (30_000, 200)])
+async def test_the_owning_worker_learns_the_remaining_time(two, left_ms, status):
+    for caller in range(3):
+        two.owner.assembly.queue.refusals.count(caller, "cpu")
+    headers = {"X-Request-Id": f"{'a' * 32}.00000001.{left_ms}ms"}
+    assert (await two.edge.ask(*two.attempt, headers=headers))[0] == status
+    assert len(two.owner.host.proposed) == (status == 200)
+
+
 def test_the_limits_of_a_sign_in_reach_the_owning_worker():
     caller = Caller("demo", "é", frozenset({"a"}), 1.5, bytes(32), SignInLimits(60, 3), 7)
-    sent = msgspec.msgpack.encode(forwarding.Call("GET", b"/", caller, b"", 0))
+    sent = msgspec.msgpack.encode(forwarding.Call("GET", b"/", caller, b"", 0, 0))
     assert msgspec.msgpack.decode(sent, type=forwarding.Call).caller == caller
 
 

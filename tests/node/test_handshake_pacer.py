@@ -20,7 +20,7 @@ class Worker:
         self.now, self.begun = 0.0, []
         self.refusals = Refusals(lambda: self.now)
         self.pacer = HandshakePacer(self.refusals, lambda: self.now)
-        self.pacer.begin = lambda connection: self.begun.append(connection) is None
+        self.pacer.begin = lambda connection, _held_s: self.begun.append(connection) is None
 
     def tick(self, late_s, arrivals=0, recoveries=0):
         self.now += TICK_S + late_s

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import resource
 import select
@@ -10,6 +11,7 @@ import socket
 import ssl
 import struct
 import sys
+import time
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -23,7 +25,7 @@ from aiohttp import web
 from node import listeners
 from node.admission.handshakes import SAVED_CREDITS, HandshakePacer
 from node.admission.report import Refusals
-from node.listeners import Listener, accept_with_first_byte, track_request
+from node.listeners import Listener, accept_with_first_byte, track_request, waiting_since
 from node.startup import start
 from tests.support.node.api_client import until_closed
 from tests.support.waiting import until
@@ -95,6 +97,8 @@ class ListenerWithClients:
                 await websocket.prepare(request)
                 await websocket.close()
                 return websocket
+            case "/waited":
+                return web.Response(text=f"{time.monotonic() - waiting_since(request):6.0f}")
             case "/much":
                 return web.Response(body=MUCH)
         return web.Response(text="served")
@@ -415,6 +419,15 @@ async def test_only_clients_that_speak_and_stay_use_the_credits_for_handshakes()
             pacer.tick(0)
             pacer.tick(0)
             assert pacer.waiting == 0
+
+
+async def test_the_wait_for_a_handshake_counts_only_for_the_first_request():
+    clock = itertools.count(step=1000)
+    async with listening(100, HandshakePacer(Refusals(), lambda: next(clock))) as here:
+        reader, writer = await here.asks(b"waited")
+        first_s = int(await answered(reader))
+        writer.write(GET % b"waited")
+        assert (round(first_s, -3), int(await answered(reader))) == (1000, 0)
 
 
 async def test_a_crowd_before_tls_stays_within_the_limit_and_displaces_no_client():
