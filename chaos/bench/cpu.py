@@ -93,7 +93,8 @@ class CpuMeter:
         for (kind, _), cpu_s in grown.items():
             used[kind].append(cpu_s)
         is_local = self._servers and all(("server", pid) in grown for pid in self._servers)
-        others_s = sum(used["busy"]) - sum(used["server"] + used["client"] + used["kernel"])
+        own = used["server"] + used["client"] + used["kernel"] + used["beside"]
+        others_s = sum(used["busy"]) - sum(own)
         kinds = ("main", *NAMED_THREADS, "other") if is_local else ()
         return CpuUse(
             seconds=seconds,
@@ -113,7 +114,9 @@ class CpuMeter:
             ("busy", 0): (user + nice + system + softirq) / CLOCK_TICKS,
             ("stolen", 0): steal / CLOCK_TICKS,
         }
-        for process in _tasks(PROC):
+        processes = list(_tasks(PROC))
+        children = {each.id for each in processes if each.parent == os.getpid()}
+        for process in processes:
             if process.is_kernel:
                 sample["kernel", process.id] = process.cpu_s
             elif self._servers & {process.id, process.parent}:
@@ -123,6 +126,8 @@ class CpuMeter:
                     sample["main" if thread.id == process.id else kind, thread.id] = thread.cpu_s
             elif os.getpid() in (process.id, process.parent):
                 sample["client", process.id] = _exact_cpu_s(process)
+            elif process.parent in children:  # a node of another vault in the same comparison
+                sample["beside", process.id] = _exact_cpu_s(process)
         return sample
 
 

@@ -45,6 +45,11 @@ def test_a_seat_that_suffers_behind_the_proxy_is_not_hidden_by_the_median():
     assert worst.endswith(" 2.5; 1.5")
 
 
+def test_two_builds_get_the_ratio_of_the_second_to_the_first():
+    figures = {"other": {"wait": [2.0, 4.0]}, "this": {"wait": [2.1, 3.0]}}
+    assert summary(figures).endswith(" 1.05; 0.75")
+
+
 async def test_the_first_answer_on_a_new_connection_takes_a_round_trip_more_for_tcp(tmp_path):
     async def echo(reader, writer):
         writer.write(await reader.readexactly(1))

@@ -1,4 +1,4 @@
-"""`make bench`: measures vaults and their peers in turn, so that a drift of speed affects all."""
+"""`make bench`: measures vaults and their peers in rounds, so a drift of speed affects all."""
 
 import tempfile
 import time
@@ -15,8 +15,9 @@ import typer
 from chaos.bench.load import Accounts, BenchError, Load
 from chaos.bench.report import Run
 from quorumvault.errors import VaultError
-from tools.bench import overload
+from tools.bench import local_vault, overload
 from tools.bench.builds import Build, clean_up_when_terminated
+from tools.bench.costs import Cost
 from tools.bench.devices import DeviceRun
 from tools.bench.etcd import Etcd
 from tools.bench.etcd_client import MAX_CLIENTS
@@ -25,7 +26,7 @@ from tools.bench.hashicorp import HashiCorpVault
 from tools.bench.local_vault import FailoverRun, LocalVault, Variant
 
 Step = Callable[[], Mapping[str, AnyRun]]
-"""Measures one system, and returns its runs by name."""
+"""Measures some systems, and returns their runs by `system` or `system.name`."""
 
 
 class Part(StrEnum):
@@ -68,8 +69,9 @@ def main(
     etcd, userpass, approle: the comparisons of `make bench-peers`.
     shards, workers: vaults with two shards, and with four workers on each node.
 
-    With --other, both builds are measured in turn, each with its own nodes and
-    SDK, and the ratios are printed. A checkout must have run `make setup`.
+    With --other, both builds run side by side, each with its own nodes and SDK,
+    and the ratios are printed. Idle seconds and single calls are measured at the
+    same moment, and the rest in turns. A checkout must have run `make setup`.
     A commit uses this checkout's compiled extension.
     """
     chosen = {Part.LOGINS, *(parts or Part)}
@@ -99,7 +101,7 @@ def main(
             if number == runs and Part.OVERLOAD in chosen:  # it takes too long for every round
                 builds = {x: each.build for x, each in variants.items() if x in {"logins", "other"}}
                 plan = overload.Plan(seconds=overload.DURATIONS * seconds)
-                steps.append(("", partial(overload.measure, builds, plan, root)))
+                steps.append((Part.OVERLOAD, partial(overload.measure, builds, plan, root)))
                 planned += 1
             _round(steps, results)
             reports = {name: vault.report() for name, vault in vaults.items() if vault.runs}
@@ -117,36 +119,45 @@ def main(
 def _steps(
     vaults: dict[str, LocalVault], chosen: set[Part], root: Path, load: Load, accounts: int
 ) -> list[tuple[str, Step]]:
-    """The steps of a round, each with the name of its system."""
+    """The steps of a round, each with its title."""
     builds = [name for name in ("logins", "other") if name in vaults]
-    steps: list[tuple[str, Step]] = [(name, partial(vaults[name].measure, load)) for name in builds]
+
+    def of_vaults(*names: str) -> tuple[str, Step]:
+        return " and ".join(names), partial(
+            local_vault.measure, {x: vaults[x] for x in names}, load
+        )
+
+    def of_system(system: str, measure: Step) -> tuple[str, Step]:
+        return system, lambda: {f"{system}.{x}".rstrip("."): run for x, run in measure().items()}
+
+    steps = [of_vaults(*builds)]
     certificates = root / Part.LOGINS / "cluster"
     peers = {
         "etcd": Etcd(certificates, load, Accounts(accounts)),
         "userpass": HashiCorpVault(certificates, load, "userpass"),
         "approle": HashiCorpVault(certificates, load, "approle"),
     }
-    steps += [(name, partial(peer.measure, root)) for name, peer in peers.items() if name in chosen]
-    steps += [(name, partial(vaults[name].measure, load)) for name in vaults if name not in builds]
+    steps += [of_system(x, partial(peer.measure, root)) for x, peer in peers.items() if x in chosen]
+    steps += [of_vaults(name) for name in vaults if name not in builds]
     if Part.FAILOVER in chosen:
-        steps += [(name, vaults[name].measure_failover) for name in builds]
+        steps += [of_system(name, vaults[name].measure_failover) for name in builds]
     return steps
 
 
 def _round(steps: list[tuple[str, Step]], results: defaultdict[str, list[AnyRun]]) -> None:
     """Run each step once. One that fails is removed, and the others continue."""
-    for system, step in list(steps):
+    for title, step in list(steps):
         began = time.monotonic()
         try:
             runs = step()
         except (BenchError, VaultError, OSError) as error:
-            typer.echo(f"  {system or Part.OVERLOAD} failed: {error}", err=True)
-            steps.remove((system, step))
+            typer.echo(f"  {title} failed: {error}", err=True)
+            steps.remove((title, step))
             continue
-        typer.echo(f"  {system or Part.OVERLOAD} ({time.monotonic() - began:.0f} s)")
+        typer.echo(f"  {title} ({time.monotonic() - began:.0f} s)")
         for name, run in runs.items():
-            results[".".join(filter(None, (system, name)))].append(run)
-            typer.echo(f"    {name or 'warm':16} {_summary(run)}")
+            results[name].append(run)
+            typer.echo(f"    {name:22} {_summary(run)}")
             for reason in run.invalid_because:
                 typer.echo(f"      invalid: {reason}")
 
@@ -158,6 +169,11 @@ def _summary(run: AnyRun) -> str:
                 f"{run.logins_per_second} logins/s; CPU each: nodes {run.node_cpu_ms_per_login} ms,"
                 f" client {run.client_cpu_ms_per_login} ms; idle {run.idle_cpu_percent} %;"
                 f" ceiling {run.busiest_thread_ceiling}/s"
+            )
+        case Cost():
+            return (
+                f"CPU {run.cpu_ms} ms; {run.frames} frames, {run.commits} commits,"
+                f" {run.turns} turns, {run.wake_ups} wake-ups"
             )
         case DeviceRun():
             return (

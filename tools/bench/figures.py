@@ -27,13 +27,24 @@ COMMITS, MEMBER_CPU = "commits_per_second", "member_cpu_ms_per_commit"
 RECOVER, REGISTER = "logins.recover", "logins.register"
 
 
-def _of_a_new_device(call: str, runs: str) -> Iterator[Figure]:
+def _cost(what: str, runs: str) -> Iterator[Figure]:
     for title, key in (
-        ("nodes' CPU (ms)", "node_cpu_ms"),
-        ("nodes' CPU without their idle use (ms)", "node_cpu_ms_without_idle"),
+        ("nodes' CPU (ms)", "cpu_ms"),
+        ("frames", "frames"),
+        ("commits", "commits"),
+        ("host turns", "turns"),
+        ("wake-ups", "wake_ups"),
+    ):
+        yield Figure(f"{what}: {title}", (runs, key))
+
+
+def _of_a_new_device(call: str, runs: str) -> Iterator[Figure]:
+    yield from _cost(call, f"{runs}_alone")
+    for title, key in (
         ("requests", "requests"),
         ("connections", "connections"),
         ("TLS handshakes", "handshakes"),
+        ("nodes' CPU if calls overlap (ms)", "node_cpu_ms_without_idle"),
         ("calls/s, SDK on the same cores", "calls_per_second"),
     ):
         yield Figure(f"{call}: {title}", (runs, key))
@@ -41,10 +52,10 @@ def _of_a_new_device(call: str, runs: str) -> Iterator[Figure]:
 
 OWN: Final = (
     *_of_a_new_device("recovery on a new device", RECOVER),
-    *_of_a_new_device("registration", REGISTER),
+    *_of_a_new_device("first registration", REGISTER),
     Figure("warm login: nodes' CPU (ms)", ("logins", CPU)),
     Figure("warm login: logins/s, client on the same cores", ("logins", RATE)),
-    Figure("five idle nodes (% of a core)", ("logins", "idle_cpu_percent")),
+    *_cost("an idle second", "logins.idle"),
     Figure("failover (s)", ("logins.failover", "median_s")),
 )
 """The figures of one build, which are also compared with those of another."""

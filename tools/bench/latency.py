@@ -9,7 +9,7 @@ import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
-from statistics import median
+from statistics import fmean, median
 from typing import Annotated, Final, Literal, NamedTuple
 from urllib.parse import urlsplit
 
@@ -17,21 +17,25 @@ import typer
 
 from chaos.bench.load import BenchError
 from quorumvault import AsyncVault, VaultError
+from quorumvault._demo_control import DemoError, ask
 from quorumvault.local.cluster import ClusterError, run
 from quorumvault.local.wan import DATA_CENTERS, Proxy, Wan, round_trip_ms
 from quorumvault_engines._engines import opaque_registration_finish, opaque_registration_start
 from tools.bench.builds import Build, balance_leaders, clean_up_when_terminated
+from tools.bench.phone import SETTLE_S
 
 PROFILE: Final = "world"
 SEATS: Final = dict(enumerate(DATA_CENTERS[PROFILE], start=1))
 SHARDS: Final = 16
 PHONE: Final = Path(__file__).with_name("phone.py")
+DEAD: Final = (2, 3)
+"""The nearest peers of the first seat."""
 FAR_MS: Final = 300
 LINKS_MS: Final = (100, 400)
 """Round trips are counted from the waits on two links, so the time of the CPUs cancels out."""
 
 Figures = dict[str, Sequence[float]]
-"""For each title, the figure of `recover` and that of `register`."""
+"""For each title, the figure of `recover` and that of `register`, or one of another call."""
 Calls = list[list[float]]
 """The lines that `phone.py` prints."""
 
@@ -101,7 +105,7 @@ async def _phone(
     accounts: list[str],
     *,
     is_proxied: bool = False,
-    mode: Literal["usual", "no-argon2", "silent-node"] = "usual",
+    mode: Literal["usual", "no-argon2", "silent-node", "change"] = "usual",
 ) -> Calls:
     handshakes_ms = dict.fromkeys(distances, 0.0) if is_proxied else distances
     async with seen_from(distances, file) as delayed:
@@ -165,6 +169,34 @@ async def _around_the_world(
     return figures
 
 
+async def _mean_waits(build: Build, file: Path, calls: int) -> Figures:
+    """Phones next to each seat call a healthy vault, and then one that has lost two nodes."""
+
+    async def means(accounts: list[str], mode: Literal["usual", "change"]) -> list[float]:
+        measured: Calls = []
+        for number, seat in enumerate(SEATS):
+            own = accounts[number :: len(SEATS)]
+            measured += await _phone(build, file, distances_from(seat), own, mode=mode)
+        return _columns(fmean, measured)
+
+    first, second = [await _accounts(file, calls * len(SEATS)) for _ in range(2)]
+    healthy = await means(first, "change")
+    await asyncio.to_thread(ask, file, "inject", ["kill", *map(str, DEAD)])
+    await asyncio.sleep(SETTLE_S)
+    await _accounts(file, SHARDS)  # Every shard has a leader again.
+    return {
+        "mean wait, s": healthy[:2],
+        "mean wait for a password change, s": healthy[4:],
+        "mean wait with two dead nodes, s": (await means(second, "usual"))[:2],
+    }
+
+
+async def _side_by_side(vaults: dict[str, tuple[Build, Path]], calls: int) -> dict[str, Figures]:
+    """A phone mostly waits, so those of all builds can call at the same time."""
+    results = await asyncio.gather(*(_mean_waits(*each, calls) for each in vaults.values()))
+    return dict(zip(vaults, results, strict=True))
+
+
 async def _counts(build: Build, file: Path, calls: int) -> Figures:
     """The vault has no delays and the phone no Argon2id, because both can hide a round trip."""
     least = []
@@ -188,7 +220,11 @@ async def _with_a_silent_node(build: Build, file: Path, calls: int) -> Figures:
 
 
 def summary(figures: dict[str, Figures]) -> str:
-    """A row for each figure, and a column for each build."""
+    """A row for each figure, a column for each build, and one for the ratio of two builds."""
+    if len(figures) > 1:
+        other, this = figures.values()
+        ratios: Figures = {x: [a / b for a, b in zip(this[x], other[x], strict=True)] for x in this}
+        figures = figures | {"ratio": ratios}
     lines = [f"{'recover; register':44}" + "".join(f"{name:>18}" for name in figures)]
     for title in next(iter(figures.values())):
         cells = ("; ".join(f"{value:.3g}" for value in each[title]) for each in figures.values())
@@ -196,7 +232,9 @@ def summary(figures: dict[str, Figures]) -> str:
     return "\n".join(lines)
 
 
-def _measure(builds: dict[str, Build], root: Path, calls: int) -> dict[str, Figures]:
+def _measure(
+    builds: dict[str, Build], root: Path, calls: int, *, brief: bool
+) -> dict[str, Figures]:
     with contextlib.ExitStack() as stack:
         vaults = {}
         for number, (name, build) in enumerate(builds.items()):
@@ -204,7 +242,11 @@ def _measure(builds: dict[str, Build], root: Path, calls: int) -> dict[str, Figu
             demo = build.demo(root / f"vault-{number}", "--wan", PROFILE, f"--shards={SHARDS}")
             vaults[name] = build, stack.enter_context(demo)
             balance_leaders(vaults[name][1])
+        if brief:
+            return asyncio.run(_side_by_side(vaults, calls))
         figures = asyncio.run(_around_the_world(vaults, calls))
+        for name, means in asyncio.run(_side_by_side(vaults, calls)).items():
+            figures[name] |= means
     for number, (name, build) in enumerate(builds.items()):
         typer.echo(f"\nstarting five nodes of {name}, without delays between them")
         with build.demo(root / f"near-{number}", "--wan", "none") as file:
@@ -235,12 +277,16 @@ def table(name: str, waits: list[Wait], argon2_s: float) -> str:
 
 
 def main(
+    *,
     other: Annotated[
         str | None, typer.Option(help="Also measure this commit, or this checkout with a .venv.")
     ] = None,
     calls: Annotated[
         int, typer.Option(min=1, max=160, help="Accounts of each phone; 16 cover every shard.")
     ] = 3,
+    brief: Annotated[
+        bool, typer.Option("--brief", help="Only the mean waits, also with two dead nodes.")
+    ] = False,
     folder: Annotated[
         Path, typer.Option(file_okay=False, help="For all data; on a real disk.")
     ] = Path("target/bench"),
@@ -250,9 +296,9 @@ def main(
         folder.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.resolve()) as root:
             builds = {other: Build.of(other, Path(root, "source"))} if other else {}
-            figures = _measure(builds | {"this checkout": Build()}, Path(root), calls)
+            figures = _measure(builds | {"this checkout": Build()}, Path(root), calls, brief=brief)
         typer.echo(f"\n{summary(figures)}")
-    except (BenchError, ClusterError, VaultError, OSError) as error:
+    except (BenchError, ClusterError, DemoError, VaultError, OSError) as error:
         typer.echo(error, err=True)
         raise typer.Exit(1) from error
 

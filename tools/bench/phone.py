@@ -2,9 +2,9 @@
 
 `tools.bench.latency` runs this file with the SDK of any build, so it uses only released names.
 Its arguments are a connection file, a JSON object with the round trip to each seat in
-milliseconds, a mode, and the accounts. The mode is "usual", "no-argon2" or "silent-node". A line of
-its output has the seconds of the recovery and of the registration, and then their numbers of
-requests.
+milliseconds, a mode, and the accounts. The mode is "usual", "no-argon2", "silent-node" or "change".
+A line of its output has the seconds of the recovery and of the registration, and then their numbers
+of requests. The mode "change" adds the seconds of a password change.
 """
 
 import asyncio
@@ -92,11 +92,11 @@ class Stopwatch(logging.Handler):
         return measured
 
 
-async def _measure(file: Path, account: str, stopwatch: Stopwatch, *, quick: bool) -> None:
+async def _measure(file: Path, account: str, stopwatch: Stopwatch, mode: str) -> None:
     def device(name: str) -> AsyncVault:
         state = file.with_name(f"{account}.{name}")
         return AsyncVault.from_connection(
-            file, account, state_file=state, hazmat_identity_ksf=quick
+            file, account, state_file=state, hazmat_identity_ksf=mode == "no-argon2"
         )
 
     connection.load(file).token(account)  # A phone has its token, and does not import a signer.
@@ -106,7 +106,12 @@ async def _measure(file: Path, account: str, stopwatch: Stopwatch, *, quick: boo
         key, recover_s, to_recover = await stopwatch.time(vault.recover(PASSWORD))
     if key != registered.backup_key:
         sys.exit(f"{account} recovered another key than it registered")
-    sys.stdout.write(f"{recover_s} {register_s} {to_recover} {to_register}\n")
+    figures = [recover_s, register_s, to_recover, to_register]
+    if mode == "change":
+        async with device("new") as vault:
+            _, change_s, _ = await stopwatch.time(vault.change_password(PASSWORD, PASSWORD[::-1]))
+        figures.append(change_s)
+    sys.stdout.write(" ".join(map(str, figures)) + "\n")
 
 
 if __name__ == "__main__":
@@ -116,4 +121,4 @@ if __name__ == "__main__":
     logging.getLogger("quorumvault").addHandler(handler)
     for name in sys.argv[4:]:
         with asyncio.Runner(loop_factory=lambda: DistantLoop(connection_file, distances)) as runner:
-            runner.run(_measure(connection_file, name, handler, quick=mode == "no-argon2"))
+            runner.run(_measure(connection_file, name, handler, mode))
