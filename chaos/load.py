@@ -7,16 +7,16 @@ import math
 import secrets
 import time
 from collections import Counter
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from chaos import faults as f
 from chaos.exposure import calls_between, exposure
-from chaos.gaps import Gaps
 from chaos.notation import spell
 from chaos.page.document import Section
 from chaos.report import as_text
 from chaos.run import LEAST_LIMIT, Run, RunPlan
-from chaos.timeline import duration
+from chaos.timeline import MS, duration
 from quorumvault._load_report import FaultReport, LoadReport
 from quorumvault_engines.inputs import InputError
 
@@ -104,6 +104,19 @@ class Load:
         )
         return min(later, default=None)
 
+    def _longest_silence_ms(self) -> int:
+        """The longest time in which a shard served nobody, which may be too short for an outage."""
+        crowd, begin_ns, end_ns = self.run.crowd, self.run.began_ns, self.run.stopped_ns
+        served = {shard: [begin_ns] for shard in crowd.shards.values()}
+        for each in crowd.history.events:
+            if (
+                each.phase == "ok"
+                and each.account in crowd.shards
+                and begin_ns < each.t_ns < end_ns
+            ):
+                served[crowd.shards[each.account]].append(each.t_ns)
+        return max(b - a for times in served.values() for a, b in pairwise([*times, end_ns])) // MS
+
     def _report(self, found: RunReport) -> LoadReport:
         crowd, begin_ns, end_ns = self.run.crowd, self.run.began_ns, self.run.stopped_ns
         calls = calls_between(crowd.history.events, begin_ns, end_ns)
@@ -121,25 +134,24 @@ class Load:
                         f"No call of the load met the fault '{faults[-1].fault}', which ended after"
                         f" {duration(lasted_s * 1000)}. Keep it in force for longer."
                     )
-        gap_ms = Gaps(crowd.history.events, crowd.shards, end_ns, begin_ns).longest_ms(
-            begin_ns, end_ns
-        )
-        results = dict(Counter(each.result for each in calls).most_common())
+        timeline = self.run.timeline()
+        gap_ms = max(timeline.longest_outage_ms(0, timeline.length_ms), self._longest_silence_ms())
+        results = Counter(x.code or "ok" for x in crowd.history.events if x.phase != "invoke")
         shown = [
-            f"{len(calls)} requests in all; the longest gap in service was {duration(gap_ms)}",
+            f"the longest gap in service was {duration(gap_ms)}",
             *(f"{x.fault}: {x.calls} requests in {duration(x.lasted_s * 1000)}" for x in faults),
             *unmet,
         ]
         return LoadReport(
-            calls=len(calls),
-            results=results,
+            calls=results.total(),
+            results=dict(results.most_common()),
             longest_gap_s=gap_ms / 1000,
             faults=tuple(faults),
             held_s=_s(self._held_ns),
             unmet=tuple(unmet),
             skipped_checks=found.skipped_checks,
             violations=found.violations,
-            text=as_text(found, self.run.timeline(), Section("What the load has met", shown)),
+            text=as_text(found, timeline, Section("What the load has met", shown)),
         )
 
 

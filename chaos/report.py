@@ -38,7 +38,7 @@ class Done(Struct, frozen=True):
     seen: str
     """What the driver observed, or why the fault failed."""
     outage_ms: int
-    """The longest gap between two successes in one shard, until the next fault (`chaos.gaps`)."""
+    """The longest outage that went on between this fault and the next, or 0."""
     asked_ms: int | None = None
     """When the driver was asked for it. A disk takes seconds to fill, for example."""
 
@@ -55,7 +55,7 @@ class RunReport(Struct, frozen=True):
     limit: int
     clients: int
     seconds: float
-    """The duration of the load."""
+    """The time from the start of the load until the healing began."""
     healed_s: float
     """The time from the start of healing until every member was ready."""
     operations: dict[str, dict[str, int]]
@@ -90,6 +90,13 @@ class RunReport(Struct, frozen=True):
     def good(self) -> bool:
         """Whether no rule was broken."""
         return not self.violations
+
+    @property
+    def headline(self) -> str:
+        """The verdict, as a clause."""
+        if self.violations:
+            return "the checks found violations"
+        return "no rule was broken" + ", but some checks did not run" * bool(self.skipped_checks)
 
     @property
     def faults(self) -> dict[str, int]:
@@ -140,11 +147,11 @@ def as_json(report: RunReport) -> str:
 def as_text(report: RunReport, timeline: Timeline, *more: Section) -> str:
     """The report for the terminal. Its figures and lists are those of the HTML page."""
     page = as_page(report, timeline)
-    verdict = "no rule was broken" if report.good else "the checks found violations"
-    lines = [f"Chaos run {report.name}, seed {report.seed}: {verdict}", ""]
+    lines = [f"Chaos run {report.name}, seed {report.seed}: {report.headline}", ""]
     rows = [(each.label, f"{each.value}. {each.note}".strip()) for each in page.figures]
-    lines += [f"  {label:<17}{text}" for label, text in (*rows, *_details(report))]
-    lines += ["", f"  {'Requests':<10}{'succeeded':>16}{'refused':>9}{'outcome unknown':>17}"]
+    lines += [f"  {label:<17}{text}" for label, text in (*rows, *_details(report, timeline))]
+    lines += ["", "  All requests, including retries and the probes' reads:"]
+    lines += [f"  {'':<10}{'succeeded':>16}{'refused':>9}{'outcome unknown':>17}"]
     for op, phases in report.operations.items():
         done, refused, unknown = (phases.get(phase, 0) for phase in ("ok", "fail", "info"))
         lines.append(f"  {op:<10}{done:>16}{refused:>9}{unknown:>17}")
@@ -155,12 +162,14 @@ def as_text(report: RunReport, timeline: Timeline, *more: Section) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _details(report: RunReport) -> list[tuple[str, str]]:
+def _details(report: RunReport, timeline: Timeline) -> list[tuple[str, str]]:
     workers = f", workers {','.join(map(str, report.workers))}" if report.workers else ""
+    end = clock(timeline.length_ms)
     shares = f"{report.shares_given} given, {report.shares_refused} refused"
     return [
         ("Vault", f"driver {report.driver}, WAN {report.wan}, shards {report.shards}{workers}"),
-        ("Load", f"{report.seconds:.0f} s, clients {report.clients}, guess limit {report.limit}"),
+        ("Load", f"clients {report.clients}, guess limit {report.limit}"),
+        ("Times", f"healing began at {clock(report.seconds * 1000)}, and the load ended at {end}"),
         ("Kinds of faults", _pairs(report.faults)),
         ("Guesses", f"{report.attempts} sent, {report.proofs} proofs of a password accepted"),
         ("Guess requests", _pairs({CHARGES.get(k, k): n for k, n in report.charges.items()})),
@@ -181,7 +190,7 @@ def as_page(report: RunReport, timeline: Timeline) -> Page:
         f"shards {report.shards}, clients {report.clients}",
         verdict="Passed" if report.good else "Failed",
         tone=tone,
-        summary="No rule was broken." if report.good else "The checks found violations.",
+        summary=f"{report.headline.capitalize()}.",
         figures=(
             Figure("Violations", str(len(report.violations) or "None"), evaluated, tone),
             Figure("Faults", str(len(faults)), f"Healing took {report.healed_s:.1f} s"),

@@ -13,6 +13,7 @@ import asyncio
 import json
 import time
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from chaos import report as pages
@@ -25,10 +26,9 @@ from chaos.clients.users import Users
 from chaos.driver import DriverError, FaultRefusedError, NotDoneError, refuse_unless_possible
 from chaos.fault_text import describe
 from chaos.faults import MAX_UNAVAILABLE, DiskSlow, HsmSlow, LinkSlow, kind
-from chaos.gaps import MS, Gaps
 from chaos.plan import made_unavailable
 from chaos.report import Done, RunReport
-from chaos.timeline import Timeline, timeline_of
+from chaos.timeline import MIN_OUTAGE_MS, MS, Timeline, timeline_of
 from chaos.trails import Trails
 from chaos.witness import Testimony
 from quorumvault import VaultError
@@ -177,12 +177,7 @@ class Run:
         self.testimony = await asyncio.to_thread(verdict.testimony_of, self._driver)
         self._say("  Checking the answers and the nodes against the rules.")
         await asyncio.to_thread(self._judge)
-        gaps = Gaps(
-            (event for event in crowd.history.events if event.client < FINAL_FROM),
-            crowd.shards,
-            self.stopped_ns,
-        )
-        return self._report(began, ended, healed_s, gaps)
+        return await asyncio.to_thread(self._report, began, ended, healed_s)
 
     async def _without_faults(self, calls: Awaitable[None]) -> None:
         try:
@@ -346,10 +341,16 @@ class Run:
             )
         self._violations += map(str, found)
 
-    def _report(self, began: int, ended: int, healed_s: float, gaps: Gaps) -> RunReport:
+    def _report(self, began: int, ended: int, healed_s: float) -> RunReport:
         plan = self._plan
         done = sorted(self._done, key=lambda each: each.effect_ns)
-        spans = gaps.spans_ms([each.effect_ns for each in done], ended + int(healed_s * 1e9))
+        timeline = self.timeline()
+        times = [*((each.effect_ns - began) // MS for each in done), timeline.length_ms]
+        # Readers notice a fault only with their next request.
+        spans = [
+            timeline.longest_outage_ms(at, max(until, at + MIN_OUTAGE_MS))
+            for at, until in pairwise(times)
+        ]
         figures: dict[str, Any] = pages.counted(self.crowd.history.events, self.testimony)
         return RunReport(
             name=plan.name,

@@ -3,10 +3,14 @@
 All of it comes from the history, so it needs no access to the nodes. *Readers* are the clients
 that each read at one node again and again. A *call* is a request of another client with its
 retries.
+
+An *outage* is a period in which three nodes fail reads, or in which no login succeeds while calls
+keep failing at three other nodes. Every report takes its outages from here.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import defaultdict
 from itertools import groupby, pairwise
 from typing import TYPE_CHECKING, Final, Literal
@@ -16,13 +20,13 @@ from msgspec.structs import replace
 
 from chaos.checkers.model import ABOUT_THE_RECORD
 from chaos.checkers.operations import pair
-from chaos.gaps import MS
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
     from chaos.history import Event
 
+MS: Final = 1_000_000
 QUORUM: Final = 3
 MIN_OUTAGE_MS: Final = 1_000
 """Readers ask about once a second, so they cannot measure a shorter outage."""
@@ -71,16 +75,24 @@ class Timeline(Struct, frozen=True):
     nodes: tuple[Lane, ...]
     calls: tuple[Wait, ...]
     outages: tuple[Span, ...]
-    """When fewer than three nodes served reads, or a call kept failing at three nodes or more."""
 
     @property
     def waits_ms(self) -> list[int]:
         """How long each completed call took."""
         return [each.length_ms for each in self.calls if each.completed]
 
+    def longest_outage_ms(self, begin_ms: int, end_ms: int) -> int:
+        """The whole length of the longest outage that overlaps this period, or 0."""
+        met = (x for x in self.outages if x.begin_ms <= end_ms and x.end_ms >= begin_ms)
+        return max((each.length_ms for each in met), default=0)
+
 
 class _Request(NodeSpan, frozen=True):
+    client: int
     node: int
+    shard: int | None
+    is_login: bool
+    """Whether a guess was evaluated, which takes the log and three HSMs."""
     content: tuple[str, str, str]
     """The same in all requests of a call."""
     is_open: bool
@@ -112,7 +124,10 @@ def timeline_of(
         else:
             calls += _calls(made)
     lanes = tuple(Lane(node, names.get(node, ""), _worst(reads[node])) for node in sorted(reads))
-    outages = _merged([*_without_quorum(lanes), *(x for each in calls for x in _stuck(each))])
+    of_users = sorted((x for each in calls for x in each), key=lambda each: each.end_ms)
+    by_shard = groupby(sorted(of_users, key=lambda x: str(x.shard)), key=lambda x: x.shard)
+    groups = (of_users, *(list(requests) for _, requests in by_shard))
+    outages = _merged([*_without_quorum(lanes), *(x for g in groups for x in _stuck(g, lanes))])
     return Timeline(
         length_ms,
         lanes,
@@ -127,6 +142,7 @@ def timeline_of(
 
 def _requests(history: Sequence[Event], begin_ns: int, end_ns: int) -> dict[int, list[_Request]]:
     found: dict[int, list[_Request]] = defaultdict(list)
+    shards = {each.account: each.receipt.shard for each in history if each.receipt}
     for each in pair([event for event in history if begin_ns <= event.t_ns <= end_ns])[0]:
         call, answer = each.call, each.answer
         found[call.client].append(
@@ -134,7 +150,10 @@ def _requests(history: Sequence[Event], begin_ns: int, end_ns: int) -> dict[int,
                 (call.t_ns - begin_ns) // MS,
                 ((end_ns if answer is None else answer.t_ns) - begin_ns) // MS,
                 "no answer" if answer is None else service_of(ok=each.ok, code=each.code),
+                call.client,
                 call.node,
+                shards.get(call.account),
+                call.op == "attempt" and each.ok,
                 (call.op, call.attempt_id, call.registration_id),
                 is_open=answer is None,
             )
@@ -188,19 +207,31 @@ def _calls(made: Sequence[_Request]) -> list[list[_Request]]:
     return calls
 
 
-def _stuck(call: Sequence[_Request]) -> Iterator[Span]:
-    """From the third node that failed a call until its last refusal.
+def _stuck(requests: Iterable[_Request], lanes: Sequence[Lane]) -> Iterator[Span]:
+    """The outages that reads do not show, as when three HSMs are gone or slow.
 
-    This finds the outages that reads do not show, such as that of three HSMs. It leaves out the
-    wait for a dead node before and after, when another node would have served the call.
+    The requests are in the order of their ends. A failure counts until its client is served or
+    anybody logs in. One at a node that fails reads too does not count, because another node would
+    have served the call.
     """
-    end_ms = max((each.end_ms for each in call if each.state == "refusing"), default=0)
-    failed: set[int] = set()
-    for each in call:
-        failed.add(each.node)
-        if len(failed) == QUORUM and each.begin_ms < end_ms:
-            yield Span(each.begin_ms, end_ms)
-            return
+    by_node = {lane.node: lane.spans for lane in lanes}
+    failed: dict[tuple[int, int], int] = {}  # since when a client has failed at a node
+    login_ms = 0
+    for each in requests:
+        begin_ms = max(each.begin_ms, login_ms)
+        if each.state != "serving":
+            spans = by_node.get(each.node, ())
+            place = bisect_right(spans, each.end_ms, key=lambda span: span.begin_ms)
+            if place and spans[place - 1].state != "serving":
+                continue
+            failed.setdefault((each.client, each.node), begin_ms)
+            begin_ms = min(failed.values())
+        if len({node for _, node in failed}) >= QUORUM:
+            yield Span(begin_ms, each.end_ms)
+        if each.is_login:
+            failed, login_ms = {}, each.end_ms
+        elif each.state == "serving":
+            failed = {key: since for key, since in failed.items() if key[0] != each.client}
 
 
 def _merged(spans: Iterable[Span]) -> list[Span]:

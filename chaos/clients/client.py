@@ -111,9 +111,11 @@ class Endpoints:
     session: aiohttp.ClientSession
     token_age_s: int = 0
     """Seconds since a token was issued; it remains valid for as long again."""
+    token_s: int = TOKEN_S
+    """The lifetime of a token, in addition to that."""
     down_at: float = 0.0
     """When too few nodes for a quorum were last seen running, in monotonic seconds."""
-    _tokens: dict[str, str] = field(init=False, default_factory=dict)
+    _tokens: dict[str, tuple[str, float]] = field(init=False, default_factory=dict)
 
     @classmethod
     async def connect(
@@ -158,9 +160,10 @@ class Endpoints:
         self, node: int, account: str, method: str, path: str, body: Mapping[str, Any] | None
     ) -> Reply:
         """Send one request to one node. It counts as not sent only if no byte can have left."""
-        if account not in self._tokens:
-            self._tokens[account] = self.token(account)
-        url, headers = self.urls[node] + path, {"Authorization": f"Bearer {self._tokens[account]}"}
+        token, renew_at = self._tokens.get(account, ("", 0.0))
+        if (now := time.monotonic()) >= renew_at:
+            token, _ = self._tokens[account] = self.token(account), now + self.token_s / 2
+        url, headers = self.urls[node] + path, {"Authorization": f"Bearer {token}"}
         copies = _Copies(is_read=method == "GET")
         try:
             async with self.session.request(
@@ -181,7 +184,7 @@ class Endpoints:
             "sub": account,
             "aud": self.name,
             "iat": now - self.token_age_s,
-            "exp": now + TOKEN_S + self.token_age_s,
+            "exp": now + self.token_s + self.token_age_s,
             "scope": "vault:restore vault:manage",
             "device": "primary",
         }

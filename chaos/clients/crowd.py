@@ -15,12 +15,14 @@ import asyncio
 import random
 import time
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Final, Self
 
 from chaos.active_faults import ActiveFaults
 from chaos.clients.client import Client, Endpoints, OutOfPatienceError, RefusedError
 from chaos.clients.phone import TOKEN_AGE_S, Phone
 from chaos.history import OperationHistory
+from quorumvault.connection import TOKEN_LIFETIME_S
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
@@ -99,13 +101,11 @@ class Crowd:
         self._quiet_until = 0.0
 
     async def __aenter__(self) -> Self:
-        """Open the connections."""
-        for request_s in (PHONE_REQUEST_S, PROBE_REQUEST_S):
-            self._vaults.append(
-                await Endpoints.connect(
-                    self._file, limit=self._limit, request_s=request_s, token_age_s=TOKEN_AGE_S
-                )
-            )
+        """Open the connections. Probes have an app's tokens, which a wrong clock spoils."""
+        connect = partial(Endpoints.connect, self._file, limit=self._limit)
+        self._vaults.append(await connect(request_s=PHONE_REQUEST_S, token_age_s=TOKEN_AGE_S))
+        self._vaults.append(await connect(request_s=PROBE_REQUEST_S))
+        self._vaults[1].token_s = TOKEN_LIFETIME_S
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -52,6 +52,28 @@ def test_the_terminal_and_the_page_report_the_same_outages(outages, phrases):
     assert f'"outage_ms": {GAP_MS}' in as_json(report)
 
 
+@pytest.mark.parametrize(
+    ("found", "headline"),
+    [
+        ({}, "No rule was broken"),
+        ({"skipped_checks": ("I3",)}, "No rule was broken, but some checks did not run"),
+        ({"skipped_checks": ("I3",), "violations": ("I1",)}, "The checks found violations"),
+    ],
+)
+def test_the_headline_says_if_checks_were_skipped(found, headline):
+    scenario = SCENARIOS["two-dead"]
+    report, timeline = msgspec.structs.replace(report_of(scenario), **found), timeline_of(scenario)
+    assert as_text(report, timeline).splitlines()[0].endswith(f": {headline.lower()}")
+    assert as_page(report, timeline).summary == f"{headline}."
+
+
+def test_the_times_of_the_load_are_on_the_clock_of_its_outages():
+    report = msgspec.structs.replace(report_of(SCENARIOS["two-dead"]), seconds=10.0)
+    text = as_text(report, Timeline(47_000, (), (), (Span(1000, 37_000),)))
+    assert "healing began at 0:10, and the load ended at 0:47" in text
+    assert "from 0:01 to 0:37" in text
+
+
 def test_each_kind_of_fault_has_its_own_sentence_that_names_its_node():
     sentences = set()
     for kind in f.KINDS:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from chaos.history import Event
+from chaos.history import Event, Seen
 from chaos.page.chart import Mark
 from chaos.page.document import Figure, Page, Section, as_html
 from chaos.timeline import Lane, NodeSpan, Span, Timeline, Wait, describe_outages, timeline_of
@@ -11,9 +11,15 @@ NODES = range(1, 6)
 PHONE = 0
 
 
-def request(client, node, at_s, code="", took_s=0, op="observe"):
-    yield Event(at_s * 10**9, client, node, op, "invoke", "a")
-    yield Event((at_s + took_s) * 10**9, client, node, op, "fail" if code else "ok", "a", code=code)
+def request(client, node, at_s, code="", took_s=0, op="observe", shard=0):
+    account, receipt = f"in-shard-{shard}", None if code else Seen("", shard, 1, 1, 0)
+    yield Event(at_s * 10**9, client, node, op, "invoke", account)
+    answer = (client, node, op, "fail" if code else "ok", account)
+    yield Event((at_s + took_s) * 10**9, *answer, code=code, receipt=receipt)
+
+
+def login(client, node, at_s, code="", took_s=0, shard=0):
+    return list(request(100 + client, node, at_s, code, took_s, "attempt", shard))
 
 
 def timeline(dead=(), during=range(5, 12), others=()):
@@ -48,13 +54,43 @@ def test_a_lane_has_one_span_for_each_change():
 
 @pytest.mark.parametrize(
     ("code", "nodes", "outages"),
-    [("hsm-unavailable", 5, (Span(2000, 9000),)), ("hsm-unavailable", 2, ()), ("locked", 5, ())],
+    [("hsm-unavailable", 5, (Span(0, 9000),)), ("hsm-unavailable", 2, ()), ("locked", 5, ())],
 )
 def test_guesses_that_fail_at_three_nodes_are_an_outage_although_reads_work(code, nodes, outages):
     guesses = [
         x for at in range(10) for x in request(PHONE, at % nodes + 1, at, code, op="attempt")
     ]
     assert timeline(others=guesses).outages == outages
+
+
+@pytest.mark.parametrize("shards", [(0, 0, 0), (0, 1, 2)])
+def test_logins_that_hang_are_an_outage_from_the_first_request_to_the_first_success(shards):
+    logins = [
+        event
+        for phone, shard in enumerate(shards)
+        for at, code, took in ((1, "", 0), (2, "lost", 8), (10, "", 7))
+        for event in login(phone, phone + 1, at, code, took, shard)
+    ]
+    assert timeline(others=logins).outages == (Span(2000, 17_000),)
+
+
+@pytest.mark.parametrize(("other_shard", "outages"), [(1, (Span(2000, 14_000),)), (0, ())])
+def test_logins_hide_no_outage_of_another_shard(other_shard, outages):
+    stuck = [x for node in (1, 2, 3) for x in login(0, node, 4 * node - 2, "lost", 4)]
+    served = [x for at in range(20) for x in login(1, 4, at, shard=other_shard)]
+    assert timeline(others=[*login(0, 1, 0), *stuck, *served]).outages == outages
+
+
+def test_failures_of_a_client_that_was_served_in_between_are_no_outage():
+    calls = []
+    for node in NODES:
+        calls += [*request(PHONE, node, 3 * node, "busy"), *request(PHONE, node, 3 * node + 1)]
+    assert timeline(others=calls).outages == ()
+
+
+@pytest.mark.parametrize(("period", "ms"), [((0, 4999), 0), ((0, 5000), 7000), ((13_000,) * 2, 0)])
+def test_a_period_gets_the_whole_outage_that_it_overlaps(period, ms):
+    assert timeline(dead=NODES).longest_outage_ms(*period) == ms
 
 
 def test_waiting_for_dead_nodes_makes_a_slow_call_but_no_outage():

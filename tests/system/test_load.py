@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
+import threading
+import time
 import warnings
+from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
 
 import pytest
 
 from chaos.notation import read_schedule
+from quorumvault import VaultError
 from quorumvault.testing import DemoError, LocalVault, RuleBroken
 from tests.support.system.known_bug import LEADER_FORGETS, command_with_bug
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -79,6 +86,53 @@ class TestReport:
             ("pause 3", True),
         ]
         assert load.report.longest_gap_s > 4.5
+
+
+OUTAGE_S = 25
+LOGINS_FAIL = (
+    "hsm-gone 1 2 3",
+    "hsm-slow 1 2 3 ms=60000",
+    "disk-slow 1 2 3 ms=60000",
+    "disk-fails 1 2 3",
+    "kill 1 2 3",
+    "pause 1 2 3",
+    "partition 1,2 3,4 5",
+    "slow-wire low_ms=30000 high_ms=30000",
+    "drain 1 2 3 4 5",
+    "clock-jump 1 2 3 4 5 ms=1800000",
+)
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("fault", LOGINS_FAIL)
+def test_the_longest_gap_is_what_an_outside_client_measures(fault):
+    """The client is the SDK. Each login has a new phone, which has no pause left to wait for."""
+    logins, is_over = [], threading.Event()
+
+    def log_in():
+        while not is_over.wait(0.3):
+            with contextlib.suppress(VaultError):
+                vault.client("alice", hazmat_identity_ksf=True, timeout_s=2).recover("right")
+                logins.append(time.monotonic())
+
+    with LocalVault(shards=1, limit=100, faults=fault.split()[:1]) as vault:
+        vault.client("alice", hazmat_identity_ksf=True).register("right")
+        with vault.load() as load, ThreadPoolExecutor() as pool:
+            client = pool.submit(log_in)
+            try:
+                wait_until(lambda: logins, "a login succeeds")
+                vault.inject(fault)
+                is_over.wait(OUTAGE_S)  # the length of the fault
+                before = len(logins)
+                vault.heal()
+                wait_until(lambda: len(logins) > before, "a login succeeds again")
+            finally:
+                is_over.set()
+    client.result()
+    measured_s = max(later - earlier for earlier, later in pairwise(logins))
+    print(f"{fault}: {load.report.longest_gap_s:.1f} s, outside {measured_s:.1f} s")  # noqa: T201
+    assert measured_s > OUTAGE_S - 3
+    assert load.report.longest_gap_s == pytest.approx(measured_s, abs=3), load.report.text
 
 
 @pytest.mark.search
