@@ -29,6 +29,15 @@ _WITH_TOKEN: Final = (
 )
 _ID: Final = {"type": "string", "minLength": 43, "maxLength": 43, "pattern": "^[A-Za-z0-9_-]{43}$"}
 _COUNTER: Final = {"type": "integer", "minimum": 0, "maximum": api.MAX_COUNTER - 1}
+_REQUEST_ID: Final = {
+    "name": "X-Request-Id",
+    "in": "header",
+    "required": False,
+    "schema": {"type": "string"},
+    "description": "32 lowercase hex digits, a dot, 8 more, a dot, and the caller's remaining time,"
+    " such as 29500ms. An overloaded node then charges no attempt that it cannot finish in that"
+    " time. Any other id names no time.",
+}
 
 
 def _reference(name: str) -> Schema:
@@ -149,6 +158,8 @@ def _call(operation: ApiOperation) -> Schema:
         "responses": _responses(operation),
         "security": [{"token": []}] if operation.scopes else [],
     }
+    if operation.name == "attempt":
+        call["parameters"].append(_REQUEST_ID)
     if operation.subscription:
         call["security"] = [{"subscription": []}]
     if operation.body is not None:

@@ -151,7 +151,7 @@ def admission_metrics(report: AdmissionReport) -> Iterator[Metric]:
     text = "1 while the node turns calls away because this resource (hsm, cpu or log) is short."
     short = [((name,), name == report.short) for name in report.turned_away]
     yield _gauge("overloaded", text, short, "resource")
-    text = "Requests and connections that got no turn, by the resource that was short."
+    text = "Requests and connections that got no turn in time, by the resource that was short."
     counts = [((name,), count) for name, count in report.turned_away.items()]
     yield _counter("turned_away", text, counts, "resource")
     text = "Client requests that wait for their turn. The other requests in flight are running."

@@ -28,7 +28,8 @@ on a running node returns the same API as OpenAPI 3.1. The client protocol has
 - The 401 for a refused token has `error="invalid_token"` in `WWW-Authenticate`. The 401 for
   `sign-in-required` has `error="insufficient_user_authentication"` (RFC 9470).
 - A node logs the `X-Request-Id` (1 to 64 characters of `A-Za-z0-9._-`) and returns it. The id
-  need not be unique. `X-Vault-Node` in the answer is the id of the node.
+  need not be unique, and may name an attempt's [remaining time](../protocol/client.md#http).
+  `X-Vault-Node` in the answer is the id of the node.
 - A page in a browser needs an
   [allowed origin](../operate/certificates.md#browsers-and-public-certificates).
 """
