@@ -46,6 +46,7 @@ from cluster.host.timers import HostTimers
 from cluster.limits import OVERLOAD_HOLD_NS, SECOND
 from cluster.membership.config import is_newer, membership_diff
 from cluster.raft.state import Peer
+from cluster.raft.vouching import vouch
 from cluster.schema import META_IDENTITY, META_SHARDED_LEDGER, StoreIdentity, encode_row
 from cluster.storage.disk_space import SpaceLevel
 from cluster.types import HostStopped, Index, ShardId, check
@@ -271,6 +272,17 @@ class Host:
         shard = self._shard_of(record_id)
         record = self._core.overlay.record(shard, record_id)
         return record, Index(self._core.groups[shard].applied)
+
+    def vouch(self, record_id: RecordId) -> tuple[NodeId, ...] | None:
+        """The shard's voters, if this node vouches that the record is in its first era (I7)."""
+        group = self._core.groups[self._shard_of(record_id)]
+        return (
+            vouch(self._core, group, record_id) if self._parts.shares.serves(group.shard) else None
+        )
+
+    def link_version(self, peer: NodeId) -> int:
+        """See `Network.version_of`."""
+        return self._core.ports.network.version_of(peer)
 
     def may_be_late(self, record_id: RecordId, attempt_id: AttemptId, sent_after_ns: int) -> bool:
         """Whether a request that was sent after this moment may be a late copy (I5)."""

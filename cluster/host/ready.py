@@ -77,6 +77,7 @@ class ReadyHandler:
         parts, shard, applied = self._parts, group.shard, group.applied
         parsed = parts.receiver.install(group, data)
         self._core.overlay.outbox.note_snapshot(shard, applied, group.applied)
+        group.unapplied.clear()
         parts.hashes.forget(shard)
         parts.reconciler.members_changed(group)
         parts.timeouts.mark_stale([shard])
@@ -99,6 +100,7 @@ class ReadyHandler:
         for index, term, kind, data in ready.entries:
             batch.put("log", log_key(group.shard, index), log_value(term, kind, data))
             group.log_bytes += len(data)
+        group.unapplied.add(ready.entries)
         group.last_index, group.last_term = ready.entries[-1][0], ready.entries[-1][1]
         self._durability.group_changed(group.shard)
 
@@ -117,6 +119,7 @@ class ReadyHandler:
             group.applied, group.applied_term = index, term
             if parts.hashes.due(shard, index):
                 parts.hashes.record(shard, index, encode_hash(records.hash), now)
+        group.unapplied.applied(group.applied)
         self._core.counters.entries_applied += len(ready.committed)
         parts.router.applied(shard, group.applied)
         self._durability.group_changed(shard)

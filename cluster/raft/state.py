@@ -26,6 +26,7 @@ from cluster.raft.alarms import LEDGER_REFUSED, Alarms
 from cluster.raft.disk_speed import DiskSpeed
 from cluster.raft.messages import Condition, FrameError, Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
+from cluster.raft.vouching import UnappliedEntries
 from cluster.schema import GroupRow, ShardMark
 from cluster.state_machine.log_entry import last_erasure
 from cluster.storage.disk_space import SpaceLevel
@@ -73,6 +74,7 @@ class Group:
         """This node's ledger of the shard is complete."""
         self.last_index, self.last_term = state.last
         self.log_bytes = sum(len(entry[3]) for entry in state.entries)
+        self.unapplied = UnappliedEntries(state.entries, row.applied)
         self.role = FOLLOWER
         self.leader = NO_NODE
         self.leader_changes = 0

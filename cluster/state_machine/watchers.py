@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
+    from cluster.state_machine.ledger import LedgerRow
     from cluster.types import RecordId
 
 
@@ -37,6 +38,11 @@ class Watchers:
                 for callback in self._callbacks.get(record_id, ()):
                     self._run_later(callback)
 
-    def any_watched(self, records: Iterable[RecordId], changed: Container[RecordId]) -> bool:
-        """Whether one of these records has both a callback and a ledger row in `changed`."""
-        return any(record in self._callbacks and record in changed for record in records)
+    def any_watched(
+        self, records: Iterable[RecordId], changed: Mapping[RecordId, LedgerRow]
+    ) -> bool:
+        """Whether a share may wait for the row in `changed` of one of these records.
+
+        Shares wait only for rows that list an attempt, which that of an activation does not.
+        """
+        return any(x in self._callbacks and x in changed and changed[x].ids for x in records)
