@@ -213,10 +213,17 @@ class ShardMover:
     def _recover(self) -> list[bytes]:
         """Clean up after an interrupted move or rewrite; returns the stamp of each worker."""
         stamped = self.hsm.call(read_stamps)
-        for stamp in stamped:
-            own_stamp(stamp, self.config)
-        workers = len(stamped)
-        check_layout(self.directory.path, workers, self.config.shards)
+        config, workers = self.config, len(stamped)
+        starts = max(own_stamp(stamp, config).incarnation for stamp in stamped)
+        try:
+            check_layout(self.directory.path, workers, config.shards)
+        except BootRefused as error:
+            if config.epoch and config.node_id in config.founders and not starts:
+                raise BootRefused(
+                    f"restore {config.epoch} is not loaded completely: mount the node's disks, and"
+                    " run 'quorumvault-local restore' again"
+                ) from error
+            raise
         self._extend_timeout()
         for path in layout.store_paths(self.directory.path, workers):
             _remove_spare_copy(path)

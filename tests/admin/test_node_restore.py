@@ -5,22 +5,27 @@ from __future__ import annotations
 import json
 import re
 import shutil
+from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
+from cluster.membership.config import ClusterConfig
+from cluster.raft.boot import BootRefused
 from cluster.raft.hsm_stamp import encode_stamp
 from cluster.state_machine.endings import MOVED
 from cluster.storage.data_dir import DataDir
 from hsm import HsmSettings, Pin, stamps
 from hsm.provisioning import with_token
 from node.startup import move
+from node.startup.start import new_hsm, start_hsm
 from node.startup.stores import read_stamps
 from quorumvault.admin.restore import founder_store, next_life, parallel, reading, room
 from quorumvault.admin.restore import node as node_restore
 from quorumvault.cli import terminal
+from tests.support import forked
 from tests.support.admin.lost_vault import ADA, BOB, cut, flip
 from tests.support.admin.vault_backup_kit import NOON
 from tests.support.cluster.record_kit import h
@@ -181,6 +186,43 @@ def test_an_interrupted_load_of_several_stores_can_be_repeated(prepared, monkeyp
     (prepared.root / "data/store-2/1/restoring/data.mdb").write_bytes(b"left by a crash")
     assert prepared.json(*prepared.load)["states"] == ONE_DELETED
     assert stores(prepared) == (["store-2"], 2)
+
+
+def refusal_of_start(lost):
+    node, cluster = node_restore.read_config(lost.root / "node.toml")
+    with ExitStack() as undo:
+        directory = DataDir.claim(node.data_dir, cluster.cluster_id, 1)
+        undo.callback(directory.release)
+        hsm = new_hsm(TOKEN, cluster, cluster.node(1))
+        undo.callback(hsm.close)
+        start_hsm(hsm, stamps.LABEL)
+        try:
+            move.ShardMover(node, ClusterConfig.from_file(cluster, 1), directory, hsm, str).run()
+        except BootRefused as error:
+            return str(error)
+    return ""
+
+
+@pytest.mark.gate
+def test_after_a_crash_at_any_step_of_a_load_the_node_starts_or_names_the_restore(
+    prepared, monkeypatch
+):
+    prepared.enrol()
+    configure(prepared, 2)
+    refusal, step = "not tried", 0
+    while refusal:
+        shutil.rmtree(prepared.root / "data", ignore_errors=True)
+        with monkeypatch.context() as patch:
+            crash = Mock(side_effect=[*[None] * step, RuntimeError("killed")])
+            patch.setattr(founder_store, "sync_directory", crash)
+            patch.setattr(move, "sync_directory", crash)
+            with pytest.raises(RuntimeError, match="killed"):
+                prepared.run(*prepared.load)
+        doctor = forked.run(["doctor", "--config", prepared.root / "node.toml"]).stdout
+        refusal, step = refusal_of_start(prepared), step + 1
+        assert not refusal or "'quorumvault-local restore'" in refusal
+        assert ("run quorumvault-local restore" in doctor) == bool(refusal), doctor
+    assert step > 6  # The folders, the marker and both stores came before.
 
 
 def test_a_map_that_is_too_small_is_refused_with_a_size_that_is_enough(lost, monkeypatch):

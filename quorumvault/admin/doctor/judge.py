@@ -358,7 +358,7 @@ def _not_restored(
     facts: HsmFacts, wanted: str, data: DirectoryFacts, epoch: int, *, founder: bool
 ) -> Finding | None:
     check = "HSM stamp"
-    if not epoch or facts.stamp_error or facts.refusal:
+    if not epoch or not facts.stamp_holder:
         return None
     if facts.stamp_holder != wanted:
         step = (
