@@ -30,7 +30,7 @@ def read_file(path: Path, limit: int) -> bytes | None:
     except FileNotFoundError:
         return None
     with open(descriptor, "rb") as file:  # noqa: PTH123 - a descriptor, not a path
-        return file.read(limit + 1)
+        return file.read(min(limit, os.fstat(descriptor).st_size) + 1)  # It allocates this much.
 
 
 def replace_file(path: Path, data: bytes) -> None:

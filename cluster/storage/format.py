@@ -30,6 +30,9 @@ FORMAT_OFFSET: Final = 2
 """The format of a store is its level plus this; formats 1 and 2 were never released."""
 MAGIC: Final = b"quorumvault-store"
 DATA_FILE: Final = "data.mdb"
+LOCK_FILE: Final = "lock.mdb"
+LOCK_BYTES: Final = 8192
+"""The size that LMDB gives its lock file."""
 """LMDB defines this name."""
 MAC_BYTES: Final = 16
 STATE_KEY_BYTES: Final = 32

@@ -16,6 +16,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import resource
 from typing import TYPE_CHECKING, Final
 
 from cluster.levels import FIRST_LEVEL
@@ -23,6 +24,8 @@ from cluster.storage.disk_space import Space
 from cluster.storage.format import (
     DATA_FILE,
     FORMAT_KEY,
+    LOCK_BYTES,
+    LOCK_FILE,
     STORE_TABLE,
     CommitFailedError,
     StoreError,
@@ -305,7 +308,7 @@ def _create(path: Path, state_key: bytes, map_bytes: int) -> None:
         making.mkdir(mode=0o700, exist_ok=True)
         for left in making.iterdir():
             left.unlink()
-        with contextlib.closing(StoreEnv(making, state_key, map_bytes, new=True)) as env:
+        with contextlib.closing(_map(making, state_key, map_bytes, new=True)) as env:
             env.commit([_put_format(FIRST_LEVEL)])
         (making / DATA_FILE).rename(path / DATA_FILE)
         for left in making.iterdir():
@@ -314,9 +317,7 @@ def _create(path: Path, state_key: bytes, map_bytes: int) -> None:
         sync_directory(path)
         sync_directory(path.parent)
     except OSError as error:
-        raise StoreError(
-            f"store {path} cannot be created ({str(error)[:200]}): check space and permissions",
-        ) from error
+        raise _not_mapped(path, "created", error) from error
 
 
 def _data_file(path: Path) -> OpenFile:
@@ -330,13 +331,27 @@ def _data_file(path: Path) -> OpenFile:
 
 def _environment(path: Path, state_key: bytes, map_bytes: int) -> StoreEnv:
     try:
-        return StoreEnv(path, state_key, map_bytes, new=False)
+        return _map(path, state_key, map_bytes, new=False)
     except StoreDamage as error:
         raise damaged(path, error) from error
     except OSError as error:
-        raise StoreError(
-            f"store {path} cannot be opened ({str(error)[:200]}): check space and permissions",
-        ) from error
+        raise _not_mapped(path, "opened", error) from error
+
+
+def _map(path: Path, state_key: bytes, map_bytes: int, *, new: bool) -> StoreEnv:
+    # LMDB would map a sparse lock file, and writing to that on a full disk raises SIGBUS.
+    lock = path / LOCK_FILE
+    if not (lock.exists() and lock.stat().st_blocks):
+        lock.touch(0o600)
+        lock.write_bytes(bytes(LOCK_BYTES))
+    return StoreEnv(path, state_key, map_bytes, new=new)
+
+
+def _not_mapped(path: Path, verb: str, error: OSError) -> StoreError:
+    step = "check space and permissions"
+    if resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY:
+        step += ", and that store.map_bytes is well below the limit on address space (ulimit -v)"
+    return StoreError(f"store {path} cannot be {verb} ({str(error)[:200]}): {step}")
 
 
 def _unreadable(path: Path, error: StoreDamage | OSError) -> StoreError:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.membership import cluster_file
 from cluster.storage import data_dir, layout
-from cluster.storage.format import DATA_FILE
+from cluster.storage.format import DATA_FILE, LOCK_FILE
 from hsm import softhsm_sync
 from node.audit import stopped
 from node.config import node_toml, tls_files
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from node.config.node_toml import NodeConfig
 
 SECRET_FILES: Final = ("hsm.pin_file", "tls.key_file")
-LMDB_LOCK_FILE: Final = "lock.mdb"
 MIN_INODES: Final = 8
 """A start creates a few files. A failed one deletes some again, so the count need not be zero."""
 
@@ -105,7 +104,7 @@ def _data_access(root: Path) -> Iterator[Cause]:
     with suppress(OSError):  # The directory itself is then reported.
         for store in layout.all_store_paths(root):
             read.append(store)
-            written += [store / DATA_FILE, store / LMDB_LOCK_FILE]
+            written += [store / DATA_FILE, store / LOCK_FILE]
     yield from _access("data directory", "the data path", read, written)
 
 

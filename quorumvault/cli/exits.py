@@ -115,6 +115,14 @@ def run_program(program: Callable[[], object]) -> None:
         sys.exit(Exit.CANCELLED)
     except BrokenPipeError:
         sys.exit(Exit.UNEXPECTED)
+    except MemoryError:
+        sys.exit("quorumvault: out of memory; free some, or raise this command's limit (ulimit -a)")
+    except RuntimeError as error:
+        from cluster import threads
+
+        if threads.is_refusal(error):
+            sys.exit(f"quorumvault: {threads.REFUSED}")
+        raise
     except OSError as error:
         where = f"{printable(str(error.filename))}: " if error.filename else ""
         sys.stderr.write(f"quorumvault: {where}{error.strerror}\n")

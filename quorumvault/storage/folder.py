@@ -132,8 +132,8 @@ class FolderStore:
         with self._disk_errors("read", name), self._open_file(name) as (descriptor, size):
             if size > limit:
                 raise too_large(name, size, limit)
-            parts = []
-            while block := os.read(descriptor, limit + 1):
+            parts: list[bytes] = []
+            while block := os.read(descriptor, min(COPY_BYTES if parts else size, limit) + 1):
                 parts.append(block)
                 limit -= len(block)
             drop_cache(descriptor)  # this object is not read again soon

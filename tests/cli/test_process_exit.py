@@ -44,3 +44,17 @@ def test_output_that_cannot_be_written_is_a_failure_and_causes_no_teardown(end, 
     with Path("/dev/full").open("w") as full:
         done = subprocess.run(command, cwd=ROOT, stdout=full, stderr=subprocess.PIPE, check=False)
     assert (done.returncode, done.stderr) == (code, b"")
+
+
+@pytest.mark.parametrize(
+    ("end", "text"),
+    [
+        ("bytes(1 << 60)", "out of memory"),
+        ("threading.stack_size(1 << 60); threading.Thread().start()", "refuses to start a thread"),
+    ],
+)
+def test_a_lack_of_memory_ends_a_command_with_a_sentence(end, text):
+    program = PROGRAM.format(end=f"quorumvault.cli.run_program(lambda: exec({end!r}))")
+    command = [sys.executable, "-c", program]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, text in done.stderr, done.stderr.count("\n")) == (1, True, 1)

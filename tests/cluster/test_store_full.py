@@ -4,6 +4,7 @@ lost.
 
 from __future__ import annotations
 
+import itertools
 import json
 import subprocess
 import sys
@@ -82,3 +83,43 @@ def test_a_batch_refused_by_a_full_disk_is_absent_and_earlier_batches_are_intact
     again.close()
     assert (rows, log) == (40 * told["written"], {told["written"] - 1})
     assert (told["rows"], told["log"]) == (rows, [told["written"] - 1])
+
+
+OPENER = """
+import os, resource, sys
+from pathlib import Path
+from cluster.storage.format import StoreError
+from cluster.storage.store import LmdbStore
+
+if sys.argv[2:]:
+    resource.setrlimit(resource.RLIMIT_AS, (int(sys.argv[2]),) * 2)
+try:
+    LmdbStore.open(Path(sys.argv[1]), bytes(range(32))).close()
+except StoreError as error:
+    sys.exit(str(error))
+"""
+
+
+def open_elsewhere(*arguments):
+    command = [sys.executable, "-c", OPENER, *map(str, arguments)]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("missing", ["lock.mdb", "*.mdb", "nothing"])
+def test_a_full_disk_refuses_only_a_store_that_lacks_a_file(small_disk, tmp_path, missing):
+    store = tmp_path / "disk/store"
+    LmdbStore.open(store, KEY).close()
+    for file in store.glob(missing):
+        file.unlink()
+    with pytest.raises(OSError, match="No space"), (tmp_path / "disk/other").open("wb", 0) as other:
+        any(other.write(bytes(4096)) < 0 for _ in itertools.count())
+    done = open_elsewhere(store)
+    assert (done.returncode, "space" in done.stderr) == (missing != "nothing",) * 2, done
+
+
+@pytest.mark.slow
+def test_a_limit_on_address_space_is_named_with_the_size_of_the_map(tmp_path):
+    LmdbStore.open(tmp_path / "old", KEY).close()
+    for store in ("old", "new"):
+        assert "store.map_bytes" in open_elsewhere(tmp_path / store, 2 << 30).stderr

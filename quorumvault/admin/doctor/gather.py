@@ -23,10 +23,11 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME, DataDirError
 from cluster.storage.disk_space import Space
+from cluster.storage.format import LOCK_FILE
 from cluster.storage.layout import data_files, layouts
 from cluster.transport.listening import bind
 from node.hardening import open_files
-from node.startup.checks import LMDB_LOCK_FILE, SECRET_FILES, named_files, nearest_existing
+from node.startup.checks import SECRET_FILES, named_files, nearest_existing
 from node.startup.conversion import needs_conversion
 from node.startup.move import check_room, check_room_to_convert
 from quorumvault._constants import VERSION
@@ -104,7 +105,7 @@ def _is_open_elsewhere(data_file: Path) -> bool:
     taking it, and for which the kernel then reports the process id 0.
     """
     try:
-        with data_file.with_name(LMDB_LOCK_FILE).open("rb") as lock:
+        with data_file.with_name(LOCK_FILE).open("rb") as lock:
             wanted = FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 1, 0)
             kind, *_, process = FLOCK.unpack(fcntl.fcntl(lock, fcntl.F_GETLK, wanted))
     except OSError:

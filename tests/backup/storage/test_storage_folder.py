@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from quorumvault._files import read_file
 from quorumvault.backup.errors import (
     Damaged,
     NotThere,
@@ -489,3 +490,8 @@ def test_an_object_removed_while_it_is_listed_is_no_error(storage: Storage) -> N
     assert len(list(listing)) < 50
     with pytest.raises(NotThere):
         storage.get(first.name, 1)
+
+
+def test_reading_a_small_file_needs_no_buffer_as_large_as_the_limit(storage, root):
+    storage.put("small", b"text")
+    assert storage.get("small", 1 << 60) == read_file(root / "small", 1 << 60) == b"text"
