@@ -7,10 +7,8 @@ the password.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import selectors
-import signal
 import subprocess
 import time
 from threading import Event
@@ -21,6 +19,7 @@ from msgspec import Struct
 from quorumvault.errors import Denied
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import decode_text, parse_token
+from quorumvault_engines.processes import kill_session
 
 MAX_OUTPUT_BYTES: Final = 64 * 1024
 REUSE_S: Final = 30.0
@@ -101,12 +100,13 @@ def _run(command: TokenCommand, timeout_s: float, stop: Event | None) -> bytes:
         try:
             output = _read(process, timeout_s, stop or Event())
         except BaseException:
-            with contextlib.suppress(OSError):
-                (os.kill if attended else os.killpg)(process.pid, signal.SIGKILL)
+            if attended:
+                process.kill()
+            else:
+                kill_session(process.pid)
             raise
     if stop is not None:  # A service runs it again and again, so its children would pile up.
-        with contextlib.suppress(OSError):
-            os.killpg(process.pid, signal.SIGKILL)
+        kill_session(process.pid)
     if process.returncode == _NOT_FOUND:
         raise _failed("names a program that was not found")
     if process.returncode < 0:

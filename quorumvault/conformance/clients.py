@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import html
 import json
 import os
 import queue
 import selectors
-import signal
 import subprocess
 import tempfile
 import threading
@@ -30,6 +28,7 @@ from quorumvault.conformance.contract import (
     decode_result,
 )
 from quorumvault.conformance.listeners import read_body
+from quorumvault_engines.processes import kill_session
 
 POLL_S: Final = 0.02
 FAREWELL_S: Final = 10.0
@@ -76,8 +75,7 @@ class Program:
         """Kill the program and its children."""
         self._killed = True
         if self._process is not None and self._process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self._process.pid, signal.SIGKILL)
+            kill_session(self._process.pid)
 
     def _execute(self, task: Task) -> tuple[int, bytes, bytes]:
         with tempfile.TemporaryFile() as stdin:

@@ -7,12 +7,10 @@ certificate is compared with the request before it is stored.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import selectors
 import shlex
 import shutil
-import signal
 import subprocess
 import tempfile
 import time
@@ -33,6 +31,7 @@ from node.monitoring.untrusted import cut
 from quorumvault.admin.create import LOCAL_HOSTS
 from quorumvault.admin.errors import InvalidInputError, TimedOutError, UnreachableError
 from quorumvault_engines.inputs.keys import parse_certificates, private_pem
+from quorumvault_engines.processes import kill_session
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -162,8 +161,7 @@ class SignCommand:
                     ) from None
                 finally:
                     if process.returncode is None:
-                        with contextlib.suppress(ProcessLookupError):
-                            os.killpg(process.pid, signal.SIGKILL)
+                        kill_session(process.pid)
         if code != 0:
             raise UnreachableError(
                 f"{self._name} ended with exit code {code}, so the certificate was not renewed: "

@@ -1,0 +1,27 @@
+"""Ends a command that runs in a session of its own, with all that it has started."""
+
+from __future__ import annotations
+
+import os
+import signal
+from contextlib import suppress
+from pathlib import Path
+
+
+def kill_session(leader: int) -> None:
+    """Kill the session of this process.
+
+    Its process group is not enough, because programs such as `timeout` make a group of their own.
+    Only Linux lists the other groups.
+    """
+    groups, killed = {leader}, set[int]()
+    while groups:
+        for group in groups:
+            with suppress(OSError):
+                os.killpg(group, signal.SIGKILL)
+        killed |= groups
+        groups = set()
+        for pid in (int(each.name) for each in Path("/proc").glob("[0-9]*")):
+            with suppress(OSError):  # It has ended.
+                if os.getsid(pid) == leader:
+                    groups |= {os.getpgid(pid)} - killed
