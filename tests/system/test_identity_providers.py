@@ -135,9 +135,6 @@ def test_the_manuals_token_command_signs_in_at_a_real_issuer(vault, tmp_path, mo
         tenancy.table += "max_lifetime_s = 864000\n"  # Canaille's access tokens last ten days.
         tenancy.configure()
         tenancy.call(provider.sign_in(**AS_ADVISED), "register", PASSWORD)
-        provider.command(
-            "set", "client", provider.app, "--token-endpoint-auth-method=client_secret_post"
-        )
         settings = {
             "token_url": provider.metadata["token_endpoint"],
             "client_id": provider.client_id,
@@ -154,6 +151,10 @@ def test_the_manuals_token_command_signs_in_at_a_real_issuer(vault, tmp_path, mo
             sign_in = SignIn("members", partial(fetch_token, TokenCommand.here(text), COMMAND_S))
             return asyncio.run(sign_in.round(load(vault.connection_file), 30))
 
-        assert try_sign_in() == SignInResult()
+        for method in ("client_secret_basic", "client_secret_post"):
+            provider.command(
+                "set", "client", provider.app, f"--token-endpoint-auth-method={method}"
+            )
+            assert try_sign_in() == SignInResult()
         provider.stop()
         assert try_sign_in().failed is SignInStep.COMMAND
