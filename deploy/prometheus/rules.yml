@@ -122,20 +122,27 @@ groups:
             Prometheus has stored no sample of a node for two minutes, or it cannot reach two or
             more nodes that serve the probe.
           runbook_url: "{{ $externalURL }}/user/runbooks/MonitoringBlind.md"
-      # Alertmanager adds receiver_name only with --enable-feature=receiver-name-in-metrics.
+      # The next try may come at any time, as group_interval says, so a failure counts until a delivery.
+      # Alertmanager adds receiver_name only with --enable-feature=receiver-name-in-metrics. Without it,
+      # a delivery may have been another receiver's.
       - alert: NotificationsFailing
         expr: |-
           sum by (integration, receiver_name) (increase(alertmanager_notifications_failed_total[5m])) > 0
+          or sum by (integration, receiver_name) (increase(alertmanager_notifications_failed_total[1h])) > 0
+            and on (integration, receiver_name) ALERTS{alertname="NotificationsFailing"}
+            unless on (integration, receiver_name) changes(
+              (alertmanager_notification_requests_total{receiver_name!=""} - alertmanager_notification_requests_failed_total)[10m:1m]) > 0
         for: 10m
         labels:
           severity: ticket
         annotations:
           summary: "Alertmanager cannot notify through {{ $labels.integration }}"
           description: >-
-            For ten minutes, Alertmanager has kept failing to deliver notifications. Its log has the
-            receiver's answer.
+            Alertmanager has failed to deliver a notification, and has not recovered for ten minutes.
+            Its log has the receiver's answer.
           condition: >-
-            Alertmanager has failed to deliver a notification in the last five minutes.
+            Alertmanager has failed to deliver a notification in the last five minutes, or in the
+            last hour without a later delivery to that receiver.
           runbook_url: "{{ $externalURL }}/user/runbooks/NotificationsFailing.md"
       - alert: RulesFailing
         expr: |-
@@ -1019,8 +1026,8 @@ groups:
           runbook_url: "{{ $externalURL }}/user/runbooks/AccountsNotFound.md"
       - alert: TokenCommandFailing
         expr: |-
-          max by (vault, tenant) (quorumvault_probe_sign_in_failures{step="command"}) >= 3
-        for: 5m
+          max by (vault, tenant) (quorumvault_probe_sign_in_failures{step="command"}) >= 5
+        for: 30s
         labels:
           severity: ticket
         annotations:
@@ -1030,7 +1037,7 @@ groups:
             that tenant's sign-in. The tenant's issuer may be down. The log of the probe has the
             reason.
           condition: >-
-            A tenant's token command gave no fresh token in three rounds in a row.
+            A tenant's token command gave no fresh token in five runs in a row, which take eight minutes.
           runbook_url: "{{ $externalURL }}/user/runbooks/TokenCommandFailing.md"
       # A stranger can cause the results token, alg, kid and signature. All others need a valid
       # signature.

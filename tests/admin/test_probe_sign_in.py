@@ -7,6 +7,7 @@ import os
 import socket
 import subprocess
 import sys
+import time
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -21,6 +22,7 @@ from quorumvault.cli.exits import Exit
 from quorumvault.cli.token_command import TokenCommand, fetch_token
 from quorumvault.conformance.wire import problem
 from quorumvault.connection import load
+from quorumvault.errors import Denied
 from quorumvault.local.workers import has_ended
 from tests.support.sdk.served_vault import skip_pauses
 from tests.support.waiting import wait_until
@@ -81,10 +83,31 @@ def test_a_cached_token_keeps_showing_that_the_issuer_is_unavailable(served, con
     assert failed == [SignInStep.TOKEN] * 3
 
 
-@pytest.mark.parametrize("ending", ["exit 1", "echo rubbish", "echo $TOKEN"])
-def test_a_command_leaves_no_child_behind(connection, tmp_path, monkeypatch, ending):
+def test_a_failing_command_runs_ever_more_seldom_until_it_works(connection):
+    runs = []
+
+    def fetch(_stop):
+        runs.append(number)
+        if number != 180:
+            raise Denied("refused")
+        return connection.token("test")
+
+    sign_in, failed = SignIn("app", fetch, lambda: time.time() + 1000 * number), []
+    for number in range(186):
+        result = asyncio.run(sign_in.round(connection, 10))
+        failed += [number] * (result is not None and result.failed is SignInStep.COMMAND)
+    assert runs == [0, 1, 2, 4, 8, 16, 32, 60, 120, 180, 181, 182, 183, 185]
+    assert failed == [each for each in runs if each != 180]
+
+
+@pytest.mark.parametrize("wrapper", ["", "timeout 600"])  # `timeout` makes a process group.
+@pytest.mark.parametrize("ending", ["exit 1", "echo rubbish", "echo $TOKEN", "yes"])
+def test_a_command_leaves_no_child_behind(connection, tmp_path, monkeypatch, wrapper, ending):
     monkeypatch.setenv("TOKEN", connection.token("test"))
-    command = TokenCommand.here(f"sleep 600 & echo $! >{tmp_path}/pid; {ending}")
+    monkeypatch.chdir(tmp_path)
+    os.mkfifo("started")
+    child = f"{wrapper} sh -c 'echo $$ >pid; echo >started; exec sleep 600'"
+    command = TokenCommand.here(f"{child} & read _ <started; {ending}")
     asyncio.run(SignIn("app", partial(fetch_token, command, 60)).round(connection, 10))
     wait_until(lambda: has_ended(int((tmp_path / "pid").read_text())), "the child has ended", 10)
 

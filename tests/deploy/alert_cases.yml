@@ -57,11 +57,31 @@ NotificationsFailing:
     at 12m: ['{integration="pagerduty",receiver_name="page"}']
   near miss:
     alertmanager_notifications_failed_total{integration="pagerduty",receiver_name="page",reason="serverError"}: "0x4 1 2 3x30"
-    at 15m: []
+    alertmanager_notification_requests_failed_total{integration="pagerduty",receiver_name="page"}: "0x4 9 18 27x30"
+    alertmanager_notification_requests_total{integration="pagerduty",receiver_name="page"}: "0x4 9 18 27 28x30"
+    at 30m: []
   clears:
-    alertmanager_notifications_failed_total{integration="pagerduty",reason="clientError"}: "0+1x20 20x20"
-    at 20m: ['{integration="pagerduty"}']
+    alertmanager_notifications_failed_total{integration="pagerduty",receiver_name="page",reason="clientError"}: "0+1x20 20x20"
+    alertmanager_notification_requests_failed_total{integration="pagerduty",receiver_name="page"}: "0+1x20 20x20"
+    alertmanager_notification_requests_total{integration="pagerduty",receiver_name="page"}: "0+1x20 21x20"
+    at 20m: ['{integration="pagerduty",receiver_name="page"}']
     at 26m: []
+  the default group_interval of five minutes:
+    alertmanager_notifications_failed_total{integration="pagerduty",receiver_name="page",reason="clientError"}: "0x4 1x4 2x4 3x4 4x4 5x4"
+    at 16m: ['{integration="pagerduty",receiver_name="page"}']
+    at 24m: ['{integration="pagerduty",receiver_name="page"}']
+  a group_interval of hours, and a delivery shortly before:
+    alertmanager_notifications_failed_total{integration="pagerduty",receiver_name="page",reason="clientError"}: "0x19 1x90"
+    alertmanager_notification_requests_failed_total{integration="pagerduty",receiver_name="page"}: "0x19 1x90"
+    alertmanager_notification_requests_total{integration="pagerduty",receiver_name="page"}: "0x9 1x9 2x90"
+    at 31m: ['{integration="pagerduty",receiver_name="page"}']
+    at 75m: ['{integration="pagerduty",receiver_name="page"}']
+    at 81m: []
+  without the names of receivers, another one's deliveries hide nothing:
+    alertmanager_notifications_failed_total{integration="webhook",reason="clientError"}: "0x9 1x9 2x9"
+    alertmanager_notification_requests_failed_total{integration="webhook"}: "0x9 1x9 2x9"
+    alertmanager_notification_requests_total{integration="webhook"}: "0+1x30"
+    at 21m: ['{integration="webhook"}']
 
 RulesFailing:
   fires:
@@ -1026,10 +1046,10 @@ UsersFailing:
 
 TokenCommandFailing:
   fires:
-    quorumvault_probe_sign_in_failures{tenant="app",step="command"}: "1+1x30"
-    at 7m: ['{tenant="app"}']
+    quorumvault_probe_sign_in_failures{tenant="app",step="command"}: "1 2 3x1 4x3 5x7 6x15"
+    at 9m: ['{tenant="app"}']
   near miss:
-    quorumvault_probe_sign_in_failures{tenant="app",step="command"}: "1+1x4 0x30"
+    quorumvault_probe_sign_in_failures{tenant="app",step="command"}: "1 2 3x1 4x3 0x30"
     quorumvault_probe_sign_in_failures{tenant="app",step="token",result="kid"}: "1+1x30"
     at 7m: []
   clears:

@@ -169,6 +169,8 @@ def test_the_watchdog_stops_only_while_pages_keep_failing(tmp_path, labels, fail
     series = {
         'up{job="quorumvault"}': "1x30",
         f"alertmanager_notifications_failed_total{{{labels}}}": failures,
+        f"alertmanager_notification_requests_failed_total{{{labels}}}": failures,
+        f"alertmanager_notification_requests_total{{{labels}}}": failures.replace("3x20", "3 4x19"),
     }
     expected = [{"labels": "{}", "value": int(arrives)}]
     query = 'count(ALERTS{alertname="Watchdog"}) or vector(0)'

@@ -32,6 +32,10 @@ REUSE_S: Final = 170.0
 """A token serves three rounds, which spares the issuer and still shows a change within minutes."""
 EXPIRY_MARGIN_S: Final = 30.0
 """A token that expires this soon is not reused, because a node's clock may be ahead."""
+RETRY_ROUNDS: Final = (1, 2, 4, 8, 16, 32)
+HOURLY_ROUNDS: Final = 60
+"""A failing command runs again after these many rounds, and then hourly, because an issuer may
+block a user who keeps failing. Auth0 does so at the tenth failure."""
 
 CHECKS: Final = frozenset(
     {"token", "crit", "iss", "alg", "kid", "signature", "sub", "aud", "exp", "iat", "nbf", "scope"}
@@ -87,12 +91,19 @@ class SignIn:
         self._reusable_s = (0.0, 0.0)
         """From when until when `_token` may be sent again."""
         self._refused = ""
+        self._rounds_without_token = 0
 
     async def round(self, connection: ConnectionFile, timeout_s: float) -> SignInResult | None:
         """Try the sign-in once. None means that the round shows nothing about the tenant."""
         is_fresh = not self._reusable_s[0] <= self._clock() < self._reusable_s[1]
-        if is_fresh and (problem := await self._renew()):
-            return SignInResult(SignInStep.COMMAND, text=problem)
+        if is_fresh:
+            waited = self._rounds_without_token
+            self._rounds_without_token += 1
+            if waited % HOURLY_ROUNDS and waited not in RETRY_ROUNDS:
+                return None
+            if problem := await self._renew():
+                return SignInResult(SignInStep.COMMAND, text=problem)
+            self._rounds_without_token = 0
         vault = AsyncVault(
             **connection.arguments, token=lambda: self._token, state_file=None, timeout_s=timeout_s
         )
