@@ -6,6 +6,7 @@ checked completely before anything is broken.
 
 from __future__ import annotations
 
+import re
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final, cast
 
@@ -33,6 +34,7 @@ _RANGES: Final[dict[str, tuple[float, float]]] = {
     "rate": (0.01, 100.0),
     "shard": (0, 255),
 }
+_ID: Final = re.compile("[1-9][0-9]{0,17}")
 _NODE_WORDS: Final = {"node": "NODE…", "sender": "FROM", "receiver": "TO", "sides": "NODE,NODE…"}
 
 
@@ -122,13 +124,12 @@ def _names(words: Sequence[str]) -> list[str]:
 
 
 def _nodes(words: Sequence[str], members: Sequence[int], others: Collection[int] = ()) -> list[int]:
-    known = {str(node): node for node in (*members, *others)}
-    names = _names(words)
+    names = dict.fromkeys(_names(words))
     for name in names:
-        if name not in known:
+        if not _ID.fullmatch(name) or not (int(name) in members or int(name) in others):
             choices = ", ".join(map(str, sorted(members)))
             raise InputError(f"there is no node {name[:40]!r}; the nodes are {choices}")
-    return [known[name] for name in dict.fromkeys(names)]
+    return list(map(int, names))
 
 
 def _sides(
@@ -171,16 +172,17 @@ def read_schedule(
     replaced = sum(len(_names(words[1:])) for _, _, words in lines if words[:1] == ["replace"])
     members, everybody = list(range(1, EVERYBODY + 1)), range(1, EVERYBODY + replaced + 1)
     planned: list[f.Planned] = []
+    earlier: set[f.Fault] = set()
     for at_ms, where, words in sorted(lines, key=lambda line: line[0]):
         try:
             faults = parse(words, members, everybody)
         except InputError as error:
             raise InputError(f"{where}: {error}") from error
         for fault in faults:
-            earlier = (each.fault for each in planned)
             if isinstance(fault, f.DiskRestored) and f.DiskCopied(fault.node) not in earlier:
                 raise InputError(f"{where}: put 'disk-copied {fault.node}' before this fault")
             planned.append(f.Planned(at_ms, fault))
+            earlier.add(fault)
             if isinstance(fault, f.Replace):
                 members[members.index(fault.node)] = max(members) + 1
     if planned[-1].fault != f.Heal():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from chaos import faults as f
@@ -118,6 +120,27 @@ def test_a_time_with_a_plus_counts_from_the_start_and_gets_a_warning():
 def test_a_malformed_schedule_is_refused_with_its_line(text, words):
     with pytest.raises(InputError, match=words):
         read_schedule(text, "file")
+
+
+LONG = {
+    "disk-restored": lambda n: "0 kill 2\n" * n + "1 disk-copied 1\n" + "2 disk-restored 1\n" * n,
+    "replace": lambda n: "".join(f"1 replace {node}\n" for node in range(1, n)),
+    "replace and cut": lambda n: "".join(f"1 cut 1 2\n2 replace {x}\n" for x in range(1, n)),
+    "sides": lambda n: (
+        f"0 partition {'1,2,3,4,5 ' * n}\n" + "".join(f"1 replace {x}\n" for x in range(1, n))
+    ),
+    "nodes": lambda n: "0 kill " + "1," * 20 * n,
+}
+
+
+@pytest.mark.parametrize("text_of", LONG.values(), ids=LONG)
+def test_a_long_schedule_is_read_in_linear_time(text_of):
+    def seconds(size):
+        text, began = text_of(size), time.thread_time()
+        read_schedule(text, "file")
+        return time.thread_time() - began
+
+    assert min(seconds(2_000) for _ in range(2)) < 4 * 20 * seconds(100) + 0.05
 
 
 def test_every_scenario_and_random_schedule_can_be_saved_and_played_again():
