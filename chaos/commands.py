@@ -102,11 +102,14 @@ class Commands:
 
         return (await self._until(is_healthy, "the vault is not healthy")).headline
 
-    async def leader(self, account: str) -> int | None:
+    async def leader(self, words: Sequence[str]) -> int | None:
         """A read names the account's shard, and succeeds only if that has a working leader."""
         from chaos.clients.client import Client, Endpoints  # noqa: PLC0415 - slow to import
         from chaos.history import OperationHistory  # noqa: PLC0415
+        from node.api.tokens import MAX_SUB_BYTES  # noqa: PLC0415
 
+        if len(words) != 1 or not 1 <= len((account := words[0]).encode()) <= MAX_SUB_BYTES:
+            raise InputError(f"name one account, with 1 to {MAX_SUB_BYTES} bytes")
         async with await Endpoints.connect(self.driver.connection_file, request_s=2) as vault:
             reply = await Client(vault, 0, OperationHistory(), random.SystemRandom(), account).look(
                 None

@@ -11,7 +11,7 @@ import contextlib
 import os
 import secrets
 import socket
-from typing import TYPE_CHECKING, assert_never
+from typing import TYPE_CHECKING, Final, assert_never
 
 import msgspec
 
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from chaos.commands import Commands
+
+MAX_KIB: Final = 64
 
 
 class Control:
@@ -49,7 +51,7 @@ class Control:
             tasks.add(task := asyncio.create_task(self._answer(reader, writer)))
             task.add_done_callback(tasks.discard)
 
-        server = await asyncio.start_unix_server(accept, sock=self._socket)
+        server = await asyncio.start_unix_server(accept, sock=self._socket, limit=MAX_KIB << 10)
         try:
             yield
         finally:
@@ -64,14 +66,14 @@ class Control:
 
         with contextlib.closing(writer):
             try:
-                request = msgspec.json.decode(await reader.readline(), type=Request)
+                request = await _read_request(reader)
                 if user_of(writer.get_extra_info("socket")) != os.geteuid():
                     send(Answer("denied", "only the user who started the demo may command it"))
                 elif request.cluster_id != str(self._commands.driver.cluster_file.cluster_id):
                     send(Answer("refused", "this socket belongs to the demo of another vault"))
                 else:
                     send(await self._do(request, reader, send))
-            except (InputError, FaultRefusedError, msgspec.DecodeError) as error:
+            except (InputError, FaultRefusedError) as error:
                 send(Answer("refused", str(error)))
             except Exception as error:  # noqa: BLE001 - the outermost loop; the caller raises it
                 known = isinstance(error, DriverError | ClusterError)
@@ -84,7 +86,7 @@ class Control:
     ) -> Answer:
         async def until_asked() -> None:
             send(Answer("done", "the load is running"))
-            if not await reader.readline():
+            if not await reader.read(1):
                 raise DriverError("the caller has given up its load")
 
         commands = self._commands
@@ -95,7 +97,7 @@ class Control:
             case "wait":
                 return Answer("done", await commands.until_healthy())
             case "leader":
-                return Answer("done", str(await commands.leader(*request.words)))
+                return Answer("done", str(await commands.leader(request.words)))
             case "logs":
                 logs = await asyncio.to_thread(lambda: commands.driver.logs)
                 return Answer("done", f"the logs of {len(logs)} nodes are up to date")
@@ -106,3 +108,12 @@ class Control:
                 return Answer("broken" if report.violations else "done", report.text, report)
             case _:
                 assert_never(request.command)
+
+
+async def _read_request(reader: asyncio.StreamReader) -> Request:
+    try:
+        return msgspec.json.decode(await reader.readline(), type=Request)
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise InputError(
+            f"this is no command: send one line of JSON in UTF-8, of at most {MAX_KIB} KiB"
+        ) from error

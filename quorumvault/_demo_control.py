@@ -6,11 +6,12 @@ when it has begun, and its report after the caller has sent a second line.
 
 from __future__ import annotations
 
+import json
 import os
 import socket
 import struct
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final, Literal
 
 import msgspec
@@ -87,7 +88,8 @@ def conversation(
                 f"only user {user_of(demo)}, who started the demo, may do this", "denied"
             )
         request = Request(str(file.get("cluster_id")), command, tuple(words))
-        demo.sendall(msgspec.json.encode(request) + b"\n")
+        with suppress(ConnectionError):  # The demo refuses a long request before its end.
+            demo.sendall(json.dumps(msgspec.to_builtins(request)).encode() + b"\n")
         yield demo
 
 
