@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from chaos import faults as f
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Iterator
+    from collections.abc import Awaitable, Callable, Collection, Generator, Iterator
 
 EXIT_NS: Final = 5_000_000_000
 """A node that a fault has doomed may need this long to exit, even if the fault ends meanwhile."""
@@ -37,7 +37,7 @@ class Injected:
     is_latent: bool = False
     """A node has accepted a damaged disk, and may meet the damage at any later time."""
     is_on: bool = True
-    """A flap is off while its node is connected."""
+    """A flap is off while its node is connected, and a strobe while its clock is back."""
     _ended: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -113,6 +113,14 @@ class ActiveFaults:
         found = self.in_force if node is None else self.of_node(node)
         return [each.fault for each in found if isinstance(each.fault, kind) and each.is_on]
 
+    def last(self, kind: type[_Fault], node: int | None = None) -> _Fault | None:
+        """The newest fault in force of one kind."""
+        return next(reversed(self.of_kind(kind, node)), None)
+
+    def delay_ms(self, kind: type[f.DiskSlow | f.HsmSlow | f.LookupSlow], node: int) -> int:
+        """The delay of a node's device, or 0."""
+        return max((each.ms for each in self.of_kind(kind, node)), default=0)
+
     def end_of_node(self, node: int, *lasting: f.Lasts) -> None:
         """End those faults of a node that last this long."""
         for each in self.of_node(node):
@@ -137,16 +145,18 @@ class ActiveFaults:
         """End the faults that belonged to the node's last process, or kept the node down."""
         self.end_of_node(node, f.Lasts.UNTIL_START, f.Lasts.UNTIL_EXIT)
 
-    def cuts(self, members: Collection[int]) -> frozenset[tuple[int, int]]:
-        """The directions between these members that are cut, as (sender, receiver)."""
+    def cuts(
+        self, members: Collection[int], alone: Collection[int] = ()
+    ) -> frozenset[tuple[int, int]]:
+        """The directions that are cut or touch a node of `alone`, as (sender, receiver)."""
         one_way = {(each.sender, each.receiver) for each in self.of_kind(f.Cut)}
-        flapping = {each.node for each in self.of_kind(f.Flap)}
+        cut_off = {*alone, *(each.node for each in self.of_kind(f.Flap))}
         splits = [f.placed(each.sides, members) for each in self.of_kind(f.Partition)]
         return frozenset(
             pair
             for pair in permutations(members, 2)
             if pair in one_way
-            or not flapping.isdisjoint(pair)
+            or not cut_off.isdisjoint(pair)
             or any(not any(side.issuperset(pair) for side in sides) for sides in splits)
         )
 
@@ -174,16 +184,23 @@ class ActiveFaults:
                 return f.kind(each.fault)
         return ""
 
+    def steps(self, fault: f.Flap | f.RestartLoop | f.ClockStrobe) -> Generator[Injected]:
+        """Play a fault that repeats. At each step, the caller acts and then waits `every_ms`."""
+        states = (True,) if isinstance(fault, f.RestartLoop) else (True, False)
+        with self.playing(fault) as played:
+            for played.is_on in states * fault.times:
+                if played.is_in_force:
+                    yield played
+
     async def flap(self, fault: f.Flap, set_links: Callable[[], Awaitable[None]]) -> str:
         """Play a flap. The driver's `set_links` must put `cuts` into effect."""
         rounds = 0
         try:
-            with self.playing(fault) as flap:
-                while rounds < fault.times and flap.is_in_force:
-                    rounds += 1
-                    for flap.is_on in (True, False):
-                        await set_links()
-                        await flap.outlasts(fault.every_ms)
+            with contextlib.closing(self.steps(fault)) as steps:
+                for flap in steps:
+                    rounds += flap.is_on
+                    await set_links()
+                    await flap.outlasts(fault.every_ms)
         finally:
             await set_links()
         return f"disconnected {rounds} times"
@@ -191,23 +208,23 @@ class ActiveFaults:
     async def restart_loop(
         self, fault: f.RestartLoop, turn: asyncio.Lock, restart: Callable[[], Awaitable[object]]
     ) -> str:
-        """Play a restart loop. It leaves out the rounds that would undo a later kill or pause."""
+        """Play a restart loop."""
         restarts = 0
-        with self.playing(fault) as loop:
-            for _ in range(fault.times):
+        with contextlib.closing(self.steps(fault)) as steps:
+            for loop in steps:
                 async with turn:
-                    if loop.is_in_force and not self._is_held_since(fault.node, loop.began_ns):
+                    if self.may_restart(loop, fault.node):
                         await restart()
                         restarts += 1
-                if not await loop.outlasts(fault.every_ms):
-                    break
+                await loop.outlasts(fault.every_ms)
         return f"killed and started {restarts} times"
 
-    def _is_held_since(self, node: int, since_ns: int) -> bool:
-        return any(
-            each.began_ns > since_ns
-            and each.fault.lasts in (f.Lasts.UNTIL_START, f.Lasts.UNTIL_EXIT)
-            for each in self.of_node(node)
+    def may_restart(self, loop: Injected, node: int) -> bool:
+        """A restart loop leaves out the rounds that would undo a later kill or pause."""
+        found = self.of_node(node)
+        return loop in found and not any(
+            each.fault.lasts in (f.Lasts.UNTIL_START, f.Lasts.UNTIL_EXIT)
+            for each in found[found.index(loop) :]
         )
 
 

@@ -228,7 +228,8 @@ class NodeDisk:
         shutil.rmtree(self._right, ignore_errors=True)
 
     def _set_aside(self) -> None:
-        shutil.rmtree(self._right, ignore_errors=True)
+        if self.exchanged:  # The node has refused an earlier change.
+            self.restore_original()
         _copy(self.path, self._right)
 
 

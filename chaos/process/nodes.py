@@ -59,9 +59,9 @@ class Nodes:
         return self.taken
 
     def member(self, fault: f.Fault, number: int) -> ProcessNode:
-        """The node that a fault names; raises DriverError."""
+        """The node that a fault names; raises NotDoneError."""
         if number not in self.cluster.nodes:
-            raise DriverError(f"{f.kind(fault)}: there is no node {number} (any more)")
+            raise NotDoneError(f"{f.kind(fault)}: there is no node {number} (any more)")
         return self.cluster.nodes[number]
 
     async def close(self) -> None:
@@ -193,16 +193,12 @@ class Nodes:
         return None
 
     async def start_node(self, number: int) -> str:
-        """Start a node that is down, on its right disk.
-
-        Raises:
-            DriverError: the node must be replaced.
-        """
+        """Start a node that is down, on its right disk; raises NotDoneError if that is lost."""
         disk = self.preparation.disks[number]
         if self.cluster.nodes[number].running:
             return "it was already running"
         if number in self.lost:
-            raise DriverError(f"node {number} can only be replaced: {self.lost[number]}")
+            raise NotDoneError(f"node {number} can only be replaced: {self.lost[number]}")
         note = "started"
         if disk.exchanged:
             await asyncio.to_thread(disk.restore_original)

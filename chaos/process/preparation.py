@@ -111,21 +111,18 @@ class Preparation:
 
     def follow(self, faults: ActiveFaults, node: int) -> None:
         """Give a node's libraries the delays and errors of its faults in force."""
-
-        def delay_s(kind: type[f.DiskSlow | f.HsmSlow | f.LookupSlow]) -> float:
-            return max((each.ms for each in faults.of_kind(kind, node)), default=0) / 1000
-
         if shim := self.shims.get(node):
+            delay_s = faults.delay_ms(f.DiskSlow, node) / 1000
             if faults.of_kind(f.DiskFails, node):
-                shim.set("sync", error=errno.EIO, times=1, delay_s=delay_s(f.DiskSlow))
-            elif delay_s(f.DiskSlow):
-                shim.set("sync", delay_s=delay_s(f.DiskSlow))
+                shim.set("sync", error=errno.EIO, times=1, delay_s=delay_s)
+            elif delay_s:
+                shim.set("sync", delay_s=delay_s)
             else:
                 shim.heal()
         if hsm := self.hsms.get(node):
-            hsm.set(delay_s(f.HsmSlow) / HMACS_PER_SHARE)
+            hsm.set(faults.delay_ms(f.HsmSlow, node) / 1000 / HMACS_PER_SHARE)
         if lookup := self.lookups.get(node):
-            lookup.set(delay_s(f.LookupSlow))
+            lookup.set(faults.delay_ms(f.LookupSlow, node) / 1000)
 
     def reset(self) -> None:
         """End the faults of all libraries and clocks."""

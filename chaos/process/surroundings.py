@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 from chaos import faults as f
@@ -69,23 +70,22 @@ async def to_clock(nodes: Nodes, fault: f.ClockJump | f.ClockDrift | f.ClockStro
         case f.ClockDrift(_, rate):
             clock.drift(rate)
             nodes.faults.add(fault)
-        case f.ClockStrobe(_, ms, times, every_ms):
-            with nodes.faults.playing(fault) as strobe:
-                for step_ms in (ms, -ms) * times:
-                    clock.jump(step_ms)
-                    if not await strobe.outlasts(every_ms):
-                        break  # Healing has set the clock right.
+        case f.ClockStrobe(_, ms, _, every_ms):
+            with closing(nodes.faults.steps(fault)) as steps:
+                for strobe in steps:
+                    clock.jump(ms if strobe.is_on else -ms)
+                    await strobe.outlasts(every_ms)
     ahead = await ahead_s(nodes.member(fault, fault.node).entry.ops)
     return "it did not answer" if ahead is None else f"the node's clock is {ahead:+z.0f} s off"
 
 
 def to_token(nodes: Nodes, fault: f.HsmGone | f.HsmBack) -> str:
     """Take a node's token away, or give it back."""
-    if isinstance(fault, f.HsmGone):
-        tokens = nodes.member(fault, fault.node).token_dir
-        tokens.rename(tokens.with_name("tokens-away"))
-    else:
-        hsm_back(nodes, nodes.member(fault, fault.node).id)
+    node = nodes.member(fault, fault.node)
+    if isinstance(fault, f.HsmBack):
+        hsm_back(nodes, node.id)
+    elif node.token_dir.exists():
+        node.token_dir.rename(node.token_dir.with_name("tokens-away"))
     nodes.faults.add(fault)
     return f"token directory {'removed' if isinstance(fault, f.HsmGone) else 'restored'}"
 

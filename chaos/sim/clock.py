@@ -43,7 +43,8 @@ class SimClock:
 
     def set_rate(self, rate: float) -> None:
         """Run `rate` times as fast as virtual time from now on."""
-        self._set(rate, 0)
+        if rate != self._rate:
+            self._set(rate, 0)
 
     def _set(self, rate: float, jump_ns: int) -> None:
         local = self.monotonic_ns() + jump_ns

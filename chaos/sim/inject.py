@@ -1,16 +1,15 @@
 """Applies faults to a simulated cluster.
 
-A fault names a seat; it hits the node that has the seat at that time.
+A fault names a seat; it hits the node that has the seat at that time. `ActiveFaults` decides which
+faults are in force, as for real nodes. The simulator draws what a fault leaves open:
 
 - kill: at once, or at one of the node's next steps (see `chaos.sim.worker.Moment`). A batch in
   flight is complete on the disk, or absent.
-- partition, cut, flap: the links are lost at once, or stall first (`chaos.sim.link_faults`).
+- partition, cut: the links are lost at once, or stall first (`chaos.sim.link_faults`).
 - bad-wire: the sender is told that a frame was not sent (a full buffer), or the frame disappears,
   which TCP would not do; Raft messages arrive twice or late (`chaos.sim.world`).
 - disk-full: the disk fills up at once or within two seconds, completely or until the node steps
   aside. A commit without space ends the process, and a start waits until there is space.
-- disk-fails: the commit ends the process, as in `cluster.storage.disk_thread`; it starts again a
-  second later.
 - hsm-gone, hsm-slow: for stamps, shares and unsealing, also during an operation.
 - disk-restored: see `chaos.sim.old_disk`. byte-flipped: the real checks of `cluster.storage.format`
   must find it. After each of these two faults the node must be replaced.
@@ -22,12 +21,15 @@ from __future__ import annotations
 
 import random
 from functools import partial
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from chaos import faults as f
+from chaos.active_faults import ActiveFaults
 from chaos.fault_text import describe
 from chaos.sim.disk import FILL_FROM_BYTES, FILL_TO_BYTES, TOTAL, flipped_byte_is_found
-from chaos.sim.link_faults import SimLinkFaults
+from chaos.sim.link_faults import STALL_NS, SimLinkFaults
 from chaos.sim.node import SHARE_MS, STAMP_MS, Killed
 from chaos.sim.old_disk import OldDisks
 from chaos.sim.units import MS, SECOND
@@ -35,8 +37,9 @@ from chaos.sim.worker import DISK_FAILED, NO_SPACE, Moment, SimWorker
 from cluster.raft.boot import BootRefused
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
+    from chaos.active_faults import Injected
     from chaos.sim.invariants import Invariants
     from chaos.sim.node import SimNode
     from chaos.sim.trace import Trace
@@ -52,19 +55,11 @@ POLL_NS: Final = 500 * MS
 """How often a node that waits for disk space checks it again."""
 FILL_NS: Final = 40 * MS
 SUPERVISOR_NS: Final = SECOND
-"""The supervisor restarts a process after this time."""
+"""A process that has ended is back after this time, unless a fault keeps it down."""
 MOMENTS: Final[tuple[Moment, ...]] = (
     "sending", "sent", "received", "turned", "batch", "submitted", "fsynced", "durable",
     "stamping", "stamp written", "stamped",
 )  # fmt: skip
-
-ProcessFault = f.Kill | f.TornWrite | f.Start | f.RestartLoop | f.Pause | f.Resume | f.Replace
-DiskFault = (
-    f.DiskSlow | f.DiskFull | f.DiskFreed | f.DiskFails | f.DiskCopied | f.DiskRestored
-    | f.ByteFlipped
-)  # fmt: skip
-OperatorFault = f.Drain | f.Undrain | f.Transfer
-DeviceFault = f.HsmGone | f.HsmBack | f.HsmSlow | f.ClockJump | f.ClockDrift | f.ClockStrobe
 
 
 class Injector:
@@ -81,18 +76,14 @@ class Injector:
         self._invariants = invariants
         self._trace = trace
         self._report_violation = broken
-        self._random = random.Random(f"{world.seed}/faults")  # noqa: S311
+        self._faults = ActiveFaults()
         self._pending_kills: dict[NodeId, tuple[Moment, int]] = {}
-        self._down: set[NodeId] = set()
-        """Killed nodes that wait for their `Start`."""
         self._old_disks = OldDisks(
             world, pause_faults=self._pause_faults, start=self._start_old, broken=broken
         )
         self.lost: set[NodeId] = set()
         """Nodes that will never start again and must be replaced."""
-        self._links = SimLinkFaults(world, self._schedule)
-        self._filling: dict[NodeId, object] = {}
-        """Disks that are filling up."""
+        self._links = SimLinkFaults(world, self._faults)
         self._replacement: SimNode | None = None
         """The replacement that is being added."""
         self._waiting: set[NodeId] = set()
@@ -127,84 +118,70 @@ class Injector:
         self._trace.say(0, f"fault: {describe(fault)}")
         name = f.kind(fault)
         self.done[name] = self.done.get(name, 0) + 1
+        self.healing = self._old_disks.faults_ended = False
         match fault:
             case f.Heal():
                 self.heal()
             case f.Partition(sides):
-                groups = ({self.member(seat).id for seat in side} for side in sides)
-                self._links.partition(groups, stalled=rng.random() < 0.4)
+                ids = tuple(tuple(self.member(seat).id for seat in side) for side in sides)
+                self._faults.add(f.Partition(ids))
             case f.Cut(sender, receiver):
-                ends = self.member(sender).id, self.member(receiver).id
-                self._links.cut(*ends, stalled=rng.random() < 0.4)
-            case f.Stop() | f.PowerCut() | f.Unplug() | f.Plug() | f.LookupSlow():
+                self._faults.add(f.Cut(self.member(sender).id, self.member(receiver).id))
+            case f.BadWire() | f.SlowWire():
+                self._faults.add(fault)
+            case _ if isinstance(fault, f.NOT_SIMULATED):
                 raise ValueError(f"{name} is not simulated (chaos.faults.NOT_SIMULATED)")
-            case f.BadWire(loss, double, reorder):
-                self._world.loss, self._world.refused = loss / 2, loss / 2
-                self._world.double, self._world.reorder = double, reorder
-            case f.SlowWire(low_ms, high_ms):
-                self._world.delay_ms = (low_ms, high_ms)
-            case f.LinkSlow(seat, ms):
-                self._world.link_ms[self.member(seat).id] = ms
             case _:
-                self._apply_to_node(fault, self.member(fault.node), rng)
+                node = self.member(fault.node)
+                self._apply_to_node(replace(fault, node=node.id), node, rng)
+        self._follow(stall=isinstance(fault, f.Partition | f.Cut) and rng.random() < 0.4)
 
-    def _apply_to_node(
-        self,
-        fault: ProcessFault | DiskFault | DeviceFault | OperatorFault | f.Flap | f.ResetLinks,
-        node: SimNode,
-        rng: random.Random,
-    ) -> None:
+    def _apply_to_node(self, fault: f.Fault, node: SimNode, rng: random.Random) -> None:
         match fault:
-            case (
-                f.Kill() | f.TornWrite() | f.Start() | f.RestartLoop() | f.Pause() | f.Resume()
-                | f.Replace()
-            ):  # fmt: skip
-                self._apply_process_fault(fault, node, rng)
-            case f.Flap(times=times, every_ms=every):
-                self._repeat(times, every, partial(self._links.flap, node, every))
-            case f.ResetLinks():
-                self._links.flap(node, 0)
-            case (
-                f.DiskSlow() | f.DiskFull() | f.DiskFreed() | f.DiskFails() | f.DiskCopied()
-                | f.DiskRestored() | f.ByteFlipped()
-            ):  # fmt: skip
-                self._apply_disk_fault(fault, node, rng)
-            case f.Drain() | f.Undrain() | f.Transfer():
-                self._apply_operator_fault(fault, node)
+            case f.Flap() | f.RestartLoop() | f.ClockStrobe():
+                self._repeat(node, self._faults.steps(fault), fault.every_ms * MS)
+            case f.Replace():
+                self._replace(node)
+            case f.Pause() | f.Drain() | f.DiskFails() if not node.up:
+                self._trace.say(node.id, "not done: the node is down")
+            case f.DiskFails() if node.backlog is not None:
+                self._trace.say(node.id, "not done: the node is paused")
             case _:
-                self._apply_device_fault(fault, node)
+                added = self._faults.add(fault)
+                self._act_on_process(added, node, rng)
+                self._act_on_device(added, node, rng)
+                if fault.lasts is f.Lasts.WHILE_PLAYED:
+                    added.end()
 
-    def _apply_process_fault(self, fault: ProcessFault, node: SimNode, rng: random.Random) -> None:
-        match fault:
+    def _act_on_process(self, added: Injected, node: SimNode, rng: random.Random) -> None:
+        match added.fault:
             case f.Kill():
                 self._kill(node, rng.choice((None, *MOMENTS)), rng.randint(1, 6))
             case f.TornWrite():
                 self._kill(node, "submitted", 1)
             case f.Start():
-                self._start_again(node)
-            case f.RestartLoop(times=times, every_ms=every):
-                self._repeat(times, every, partial(self._restart, node, every))
+                self._release(node)
+                self._start(node)
             case f.Pause():
                 node.pause()
-                self._links.on_pause(node)
+                self._world.at(STALL_NS, partial(self._links.close_links, node, added))
             case f.Resume():
                 node.resume()
-                self._links.on_resume(node)
-            case f.Replace():
-                self._replace(node)
-            case _:
-                assert_never(fault)
+            case f.ResetLinks():
+                self._links.reset(node, added)
+            case f.Drain() | f.Undrain():
+                self._set_drained(node, drained=added.is_in_force)
+            case f.Transfer(shard=shard):
+                self._transfer(shard % self._world.shards, node)
 
-    def _apply_disk_fault(self, fault: DiskFault, node: SimNode, rng: random.Random) -> None:
-        match fault:
-            case f.DiskSlow(ms=ms):
-                node.disk_ms = ms or self._world.disk_ms
-            case f.DiskFull():
-                self._fill(node, rng.choice(FILL_TO_BYTES), rng.choice((1, 1, 10, 50)))
+    def _act_on_device(self, added: Injected, node: SimNode, rng: random.Random) -> None:
+        match added.fault:
+            case f.DiskFull() if len(self._faults.of_kind(f.DiskFull, node.id)) == 1:
+                self._fill(node, added, rng.choice(FILL_TO_BYTES), rng.choice((1, 1, 10, 50)))
             case f.DiskFreed():
-                self._filling.pop(node.id, None)
                 node.set_free_bytes(TOTAL)
-                self._schedule(POLL_NS, partial(self._start, node))
+                self._release(node)
+                self._world.at(POLL_NS, partial(self._start, node))
             case f.DiskFails():
                 node.disk_fails = True
             case f.DiskCopied():
@@ -213,37 +190,35 @@ class Injector:
                 self._old_disks.restore(node)
             case f.ByteFlipped(where=where):
                 self._flip(node, where)
-            case _:
-                assert_never(fault)
-
-    def _apply_device_fault(self, fault: DeviceFault, node: SimNode) -> None:
-        match fault:
-            case f.HsmGone():
-                self._set_hsm(node, unavailable=True)
-            case f.HsmBack():
-                self._set_hsm(node, unavailable=False)
-            case f.HsmSlow(ms=ms):
-                node.stamp_ms = node.share_ms = ms
             case f.ClockJump(ms=ms):
                 node.clock.jump(abs(ms) * MS)
-            case f.ClockDrift(rate=rate):
-                node.clock.set_rate(rate)
-            case f.ClockStrobe(ms=ms, times=times, every_ms=every):
-                self._repeat(times, every, partial(self._strobe, node, abs(ms), every))
-            case _:
-                assert_never(fault)
 
-    def _apply_operator_fault(self, fault: OperatorFault, node: SimNode) -> None:
-        """Do what an operator's request to the admin listener does, unless the node is down."""
-        match fault:
-            case f.Drain():
-                self._set_drained(node, drained=True)
-            case f.Undrain():
-                self._set_drained(node, drained=False)
-            case f.Transfer(shard=shard):
-                self._transfer(shard % self._world.shards, node)
-            case _:
-                assert_never(fault)
+    def _follow(self, *, stall: bool = False) -> None:
+        """Give the links and devices the state that follows from all faults in force."""
+        faults = self._faults
+        self._links.follow(stall=stall)
+        for node in self._world.nodes.values():
+            node.disk_ms = faults.delay_ms(f.DiskSlow, node.id) or self._world.disk_ms
+            hsm_ms = faults.delay_ms(f.HsmSlow, node.id)
+            node.stamp_ms, node.share_ms = hsm_ms or STAMP_MS, hsm_ms or SHARE_MS
+            # A monotonic clock cannot jump back, so a strobe slows it down instead.
+            drift, strobes = faults.last(f.ClockDrift, node.id), faults.last(f.ClockStrobe, node.id)
+            node.clock.set_rate((drift.rate if drift else 1) / (2 if strobes else 1))
+            if node.hsm_unavailable != bool(faults.last(f.HsmGone, node.id)):
+                node.hsm_unavailable = not node.hsm_unavailable
+                for worker in node.workers:
+                    worker.hsm.check_soon()
+
+    def _repeat(self, node: SimNode, steps: Iterator[Injected], every_ns: int) -> None:
+        if (step := next(steps, None)) is not None:
+            self._world.at(every_ns, partial(self._repeat, node, steps, every_ns))
+            if isinstance(step.fault, f.ClockStrobe) and step.is_on:
+                node.clock.jump(abs(step.fault.ms) * MS)
+            elif isinstance(step.fault, f.RestartLoop) and self._faults.may_restart(step, node.id):
+                self._kill(node, None, 0)
+                self._release(node)
+                self._world.at(min(every_ns // 2, SUPERVISOR_NS), partial(self._start, node))
+        self._follow()
 
     def _set_drained(self, node: SimNode, *, drained: bool) -> None:
         for worker in node.workers:
@@ -272,20 +247,13 @@ class Injector:
 
     def _end_faults(self) -> None:
         """End all faults except lost disks."""
-        world = self._world
+        self._faults.add(f.Heal())
         self._pending_kills.clear()
-        self._down.clear()
-        self._filling.clear()
-        world.loss = world.refused = world.double = world.reorder = 0.0
-        world.delay_ms = (2, 20)
-        world.link_ms.clear()
-        self._links.heal()
-        for node in list(world.nodes.values()):
+        self._links.usual_delay_ms = (2, 20)
+        self._follow()
+        for node in list(self._world.nodes.values()):
             node.disk_fails = False
             node.set_free_bytes(TOTAL)
-            node.disk_ms, node.stamp_ms, node.share_ms = world.disk_ms, STAMP_MS, SHARE_MS
-            node.clock.set_rate(1.0)
-            self._set_hsm(node, unavailable=False)
             self._set_drained(node, drained=False)
             node.resume()
             self._start(node)
@@ -294,28 +262,14 @@ class Injector:
         if not self.healing:
             self.apply(fault, salt)
 
-    def _repeat(self, times: int, every_ms: int, call: Callable[[], object]) -> None:
-        for number in range(times):
-            self._schedule(number * every_ms * MS, call)
-
-    def _schedule(self, delay_ns: int, call: Callable[[], object]) -> None:
-        """Schedule a call, which is skipped if the faults have ended or are suspended by then."""
-
-        def then() -> None:
-            if not self.healing and self._world.now >= self._paused_until:
-                call()
-
-        self._world.at(delay_ns, then)
-
     def _kill(self, node: SimNode, moment: Moment | None, count: int) -> None:
-        self._down.add(node.id)
         if not node.up:
             return
         if moment is None:
             node.crash()
             return
         self._pending_kills[node.id] = (moment, count)
-        self._schedule(KILL_DEADLINE_NS, partial(self._kill_if_pending, node))
+        self._world.at(KILL_DEADLINE_NS, partial(self._kill_if_pending, node))
 
     def _kill_if_pending(self, node: SimNode) -> None:
         if self._pending_kills.pop(node.id, None) is not None and node.up:
@@ -332,32 +286,27 @@ class Injector:
         self._trace.say(node.id, f'killed at "{moment}"')
         raise Killed
 
-    def _start_again(self, node: SimNode) -> None:
+    def _release(self, node: SimNode) -> None:
+        """End the faults that keep a node down."""
         self._kill_if_pending(node)
-        self._down.discard(node.id)
-        self._start(node)
-
-    def _restart(self, node: SimNode, every_ms: int) -> None:
-        if node.up:
-            node.crash()
-        self._schedule(every_ms * MS // 2, partial(self._start, node))
+        self._faults.end_of_node(node.id, f.Lasts.UNTIL_START)
 
     def _start(self, node: SimNode) -> None:
         gone = self._world.nodes.get(node.id) is not node
-        if node.up or gone or node.id in self.lost or node.id in self._down:
+        if node.up or gone or node.id in self.lost or node.id in self._old_disks.waiting:
             return
-        if node.id in self._old_disks.waiting:
+        if any(each.fault.lasts is f.Lasts.UNTIL_START for each in self._faults.of_node(node.id)):
             return
-        if node.space.too_little:
-            self._trace.say(node.id, "waits for disk space")
+        if node.space.too_little or node.hsm_unavailable:
+            self._trace.say(node.id, "cannot start without disk space and its HSM")
             return
         self.restarts += 1
+        self._faults.node_starts(node.id)
+        self._links.follow()
         try:
             node.start()
         except BootRefused as refusal:
             self._record_refusal(node, str(refusal))
-        if node.hsm_unavailable:
-            self._set_hsm(node, unavailable=True)
 
     def _record_refusal(self, node: SimNode, why: str) -> None:
         self.refusals += 1
@@ -374,22 +323,22 @@ class Injector:
         if what != "ended" or node.stopped is None:
             return
         if node.stopped in (NO_SPACE, DISK_FAILED):
-            self._world.at(SUPERVISOR_NS, partial(self._start, node))
+            if not self._faults.last(f.DiskFull, node.id):
+                self._world.at(SUPERVISOR_NS, partial(self._start, node))
         elif node.id in self._old_disks.restored:
             self._record_refusal(node, node.stopped)
         elif self._world.nodes.get(node.id) is node:
             self._report_violation(f"stopped: node {node.id}: {node.stopped}")
 
-    def _fill(self, node: SimNode, end: int, steps: int) -> None:
+    def _fill(self, node: SimNode, full: Injected, end: int, steps: int) -> None:
         """Fill the disk in `steps`, down to `end` free bytes."""
-        filling = self._filling[node.id] = object()
 
         def write(step: int) -> None:
-            if self._filling.get(node.id) is filling:
+            if full.is_in_force:
                 node.set_free_bytes(end + (FILL_FROM_BYTES - end) * (steps - step) // steps)
 
         for step in range(1, steps + 1):
-            self._schedule((step - 1) * FILL_NS, partial(write, step))
+            self._world.at((step - 1) * FILL_NS, partial(write, step))
 
     def _pause_faults(self, length_ns: int) -> None:
         """End all faults and apply none for this long."""
@@ -404,22 +353,11 @@ class Injector:
     def _flip(self, node: SimNode, where: float) -> None:
         if node.up:
             node.crash()
-        self._down.discard(node.id)
         if not flipped_byte_is_found(node.workers[-1].store, where):
             self._report_violation(f"flip-unnoticed: node {node.id} missed the damage at {where}")
         self.refusals += 1
         self.lost.add(node.id)
         self._trace.say(node.id, "refused: a changed byte in the store")
-
-    def _set_hsm(self, node: SimNode, *, unavailable: bool) -> None:
-        node.hsm_unavailable = unavailable
-        for worker in node.workers:
-            worker.hsm.check_soon()
-
-    def _strobe(self, node: SimNode, ms: int, every_ms: int) -> None:
-        node.clock.jump(ms * MS)
-        node.clock.set_rate(0.5)
-        self._schedule(every_ms * MS // 2, partial(node.clock.set_rate, 1.0))
 
     def _replace(self, node: SimNode) -> None:
         """Replace a node, as an operator would: one at a time, and only while three others run."""
@@ -434,9 +372,11 @@ class Injector:
         if node.up:
             node.crash()
         self.lost.discard(node.id)
-        self._down.discard(node.id)
         self._waiting.discard(node.id)
-        taken = world.replace(node.id)
+        with self._faults.playing(f.Replace(node.id)):
+            taken = world.replace(node.id)
+        self._faults.node_replaced(node.id, world.nodes)
+        self._links.follow()
         new = world.nodes[taken]
         self._replacement = new
         self.replacements += 1

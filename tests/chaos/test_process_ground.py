@@ -6,6 +6,7 @@ import asyncio
 import os
 import subprocess
 import sys
+from itertools import product
 from types import SimpleNamespace
 
 import aiohttp
@@ -113,6 +114,18 @@ def test_a_flip_changes_one_bit_and_can_be_undone(disk, where: float):
     wrong = file.read_bytes()
     changed = [one ^ other for one, other in zip(right, wrong, strict=True) if one != other]
     assert [each.bit_count() for each in changed] == [1]
+    disk.restore_original()
+    assert file.read_bytes() == right
+
+
+@pytest.mark.parametrize("changes", list(product(["use_copy", "flip"], repeat=2)), ids=" ".join)
+def test_a_second_change_of_a_refused_disk_keeps_the_right_contents(disk, changes):
+    file = disk.path / STORE_FILE
+    disk.copy()
+    file.write_bytes(right := b"newer" * 1000)
+    for change in changes:
+        disk.flip(0.5) if change == "flip" else disk.use_copy()
+        assert file.read_bytes() != right
     disk.restore_original()
     assert file.read_bytes() == right
 

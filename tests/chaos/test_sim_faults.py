@@ -106,6 +106,33 @@ def test_a_commit_on_a_full_disk_stops_the_node_until_space_is_freed(bench):
     bench.world.until(bench.world.settled, 5)
 
 
+def test_a_second_disk_full_frees_no_space(bench):
+    node = bench.follower
+    bench.do(f.DiskFull(node.id))
+    bench.world.run(2.1)
+    free = node.space.free
+    for salt in range(6):
+        bench.injector.apply(f.DiskFull(node.id), salt)
+        bench.world.run(0.01)
+        assert node.space.free == free
+
+
+def test_a_flap_cuts_for_its_period_and_connects_for_as_long(bench):
+    bench.do(f.Flap(1, 2, 100))
+    seen = []
+    for _ in range(10):
+        bench.world.run(0.025)
+        seen.append(bench.world.connected(1, 2))
+        bench.world.run(0.025)
+    assert seen == 2 * [False, False, True, True] + [True, True]
+
+
+def test_the_end_of_a_strobe_leaves_a_drift_in_force(bench):
+    bench.do(f.ClockDrift(1, 2.0), f.ClockStrobe(1, 5, 1, 10))
+    bench.world.run(0.1)
+    assert bench.world.nodes[1].clock.real_ns(2 * SECOND) == SECOND
+
+
 def test_a_snapshot_file_cannot_be_written_to_a_full_disk(bench):
     node = bench.follower
     node.space.free = 10

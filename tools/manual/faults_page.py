@@ -37,6 +37,7 @@ between nodes, so clients still reach all of them.
 Faults add up, and the end of one does not undo another. Only a partition replaces all earlier
 partitions and cuts, and a delay or a drift replaces the earlier one of its kind for the same node.
 A fault that starts a node, such as `restart-loop` or `disk-freed`, also ends an earlier kill.
+Repeating a fault that is in force does no harm; only clock jumps add up.
 Two faults wait for each other only if both act on the process or the disk of one node.
 
 ## All faults

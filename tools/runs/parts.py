@@ -81,8 +81,8 @@ _GATE_TESTS = {
         "the make commands for containers, and a chaos run in containers",
     ),
     "compose-chaos": (
-        "tests/chaos/test_compose_vault.py",
-        "chaos tests on a Compose stack: the manual's test, and the effect of each fault",
+        "tests/chaos/test_compose_vault.py tests/chaos/test_same_faults.py",
+        "the manual's chaos test on a Compose stack, and the effect of each fault on every driver",
     ),
     "debian": (
         "tests/deploy/test_five_machines.py",

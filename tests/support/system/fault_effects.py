@@ -70,13 +70,12 @@ def link(vault, node, peer):
     return found
 
 
-def hears(vault, node, peer):
-    found = link(vault, node, peer)
+def is_heard(found):
     return found.connected and (found.last_contact_ms or 0) < SILENT_MS
 
 
 def heard_by(vault, node):
-    return {peer for peer in vault.nodes if peer != node and hears(vault, node, peer)}
+    return {peer for peer in vault.nodes if peer != node and is_heard(link(vault, node, peer))}
 
 
 def until_heard(vault, node, peers):
