@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from secrets import token_hex
 from uuid import uuid4
 
@@ -30,6 +31,7 @@ PROXIES = {
     "sets 32 digits": lambda _: [token_hex(16)],
     "sets 32 digits twice": lambda _: [token_hex(16)] * 2,
     "sets a constant": lambda _: ["edge-1"],
+    "sets three groups": lambda _: [f"{token_hex(16)}.1.2"],
     "repeats it": lambda sent: [sent, sent],
     "adds one before it": lambda sent: [token_hex(16), sent],
     "adds one after it": lambda sent: [sent, token_hex(16)],
@@ -42,6 +44,7 @@ PROXIES = {
 CACHED_FOR = {
     "this call": lambda sent: [f"{sent[:32]}.ffffffff"],
     "another call": lambda _: [f"{'a' * 32}.00000001"],
+    "an attempt": lambda _: [f"{'a' * 32}.00000001.29500ms"],
     "the core of 0.6.0": lambda _: [f"{'a' * 32}.7"],
     "an SDK up to 0.5.0": lambda _: ["a" * 32],
     "a request without an id": lambda _: ["a" * 16],
@@ -102,6 +105,15 @@ def test_answers_and_refusals_count_whatever_a_proxy_does_to_the_id(proxy, call,
     with pytest.raises(errors.NotRegistered) as caught:
         call("recover", PASSWORD)
     assert caught.value.charged == "no"
+
+
+def test_only_the_id_of_an_attempt_names_the_remaining_time(proxy, call):
+    sent = []
+    proxy.ids = lambda own: sent.append(own) or [own]
+    call("recover", PASSWORD)
+    (timed,) = (each for each in sent if not re.fullmatch(r"\w{32}\.\w{8}", each))
+    assert 0 < int(re.fullmatch(r"[0-9a-f]{32}\.[0-9a-f]{8}\.(\d+)ms", timed)[1]) <= 30_000
+    assert proxy.vault.calls[sent.index(timed)].step == "attempt"
 
 
 @pytest.mark.parametrize("owner", CACHED_FOR)

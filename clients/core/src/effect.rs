@@ -148,7 +148,8 @@ pub struct Headers {
     /// The type of the body.
     #[serde(rename = "Content-Type", skip_serializing_if = "Option::is_none")]
     pub content_type: Option<&'static str>,
-    /// The id of the call, a dot, and a number that no other request of the call has.
+    /// The id of the call, a dot, and a number that no other request of the call has. An attempt
+    /// adds a dot and the call's remaining time, such as `29500ms`.
     #[serde(rename = "X-Request-Id")]
     pub request_id: String,
 }

@@ -68,8 +68,13 @@ fn is_bare_id(id: &str) -> bool {
 }
 
 fn is_sdk_id(id: &str) -> bool {
-    id.split_once('.')
-        .is_some_and(|(call, part)| is_bare_id(call) && matches!(part.len(), 1..=8) && is_hex(part))
+    id.split_once('.').is_some_and(|(call, rest)| {
+        let part = match rest.split_once('.') {
+            Some((part, time_left)) if time_left.ends_with("ms") => part,
+            _ => rest,
+        };
+        is_bare_id(call) && matches!(part.len(), 1..=8) && is_hex(part)
+    })
 }
 
 fn is_hex(text: &str) -> bool {

@@ -395,10 +395,16 @@ impl Transport {
         race: Option<Race>,
     ) -> HttpRequest {
         let token = self.token.as_ref().filter(|_| request.needs_token);
+        let mut request_id = format!("{}.{:08x}", self.request_id, self.host.new_id());
+        if request.charges {
+            // An overloaded node needs the remaining time (I14). A header of its own could fail a
+            // browser's preflight, and earlier nodes refuse unknown fields and parameters.
+            request_id = format!("{request_id}.{timeout_ms}ms");
+        }
         let headers = Headers {
             authorization: token.map(|token| ["Bearer ", token].concat().into()),
             content_type: request.body.as_ref().and(Some("application/json")),
-            request_id: format!("{}.{:08x}", self.request_id, self.host.new_id()),
+            request_id,
         };
         HttpRequest {
             vault: self.role,
