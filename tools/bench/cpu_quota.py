@@ -23,6 +23,8 @@ SLICE_S: Final = 0.01
 """The processes run for this long at a time. The pause that follows is far below any timeout."""
 CATCH_UP_S: Final = 0.1
 """Paused processes may make up for a delay of this length, but cannot save up for a burst."""
+WEIGHT: Final = 10
+"""Times the usual weight, so that the processes get their quota on a busy machine too."""
 NO_CGROUP: Final = (
     "    no CPU quota can be made within this cgroup, so signals pause the nodes. They wake every"
     " thread, which puts a build with more threads at a disadvantage"
@@ -61,9 +63,11 @@ def _enter(releasing: contextlib.ExitStack, pids: Collection[int], cores: float)
         undoing.callback(group.rmdir)
         if (group / "cpu.max").exists():
             (group / "cpu.max").write_text(f"{quota_us} {period_us}")
+            (group / "cpu.weight").write_text(str(100 * WEIGHT))
         else:
             (group / "cpu.cfs_period_us").write_text(str(period_us))
             (group / "cpu.cfs_quota_us").write_text(str(quota_us))
+            (group / "cpu.shares").write_text(str(1024 * WEIGHT))
         undoing.callback(lambda: _move((group / "cgroup.procs").read_text().split(), own))
         _move([*map(str, pids)], group)
         releasing.push(undoing.pop_all())

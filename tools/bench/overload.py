@@ -8,10 +8,12 @@ import contextlib
 import math
 import statistics
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, TypeVar
 
 import typer
 from msgspec import Struct
@@ -31,7 +33,6 @@ SATURATING_DEVICES: Final = (12, 48, 128)
 """The peak rate is the best among these. More devices share more fsyncs, but repeat requests."""
 BURST_S: Final = 8
 """A burst has as many calls as the vault can complete in this time."""
-SHARDS: Final = 5
 CALL_S: Final = 35
 """Longer than a call can take. No account is used twice within this time."""
 ACCOUNTS_ON_A_SLOW_DISK: Final = 2000
@@ -43,6 +44,7 @@ MAX_LATE_S: Final = 1.0
 """Devices that begin their calls later than this are overloaded themselves."""
 READS_AT_ONCE: Final = 32
 
+T = TypeVar("T")
 OfferedLoad = float | Literal["burst"]
 """A steady multiple of the capacity, or calls that arrive at once at an idle vault."""
 
@@ -55,10 +57,12 @@ class Plan:
     loads: Sequence[OfferedLoad] = (0.8, 2, 5, "burst")
     seconds: float = 180
     call: Call = "recover"
+    shards: int = 5
     workers: int = 1
     proxy: bool = False
     sdk: Build | None = None
     capacity: float | None = None
+    side_by_side: bool = False
 
 
 class OverloadRun(Struct, frozen=True):
@@ -106,7 +110,7 @@ class _SlowVault:
     @contextlib.contextmanager
     def of(cls, build: Build, plan: Plan, kind: Bottleneck, folder: Path) -> Iterator["_SlowVault"]:
         with tempfile.TemporaryDirectory(dir=folder) as temporary:
-            root, options = Path(temporary, "vault"), ("--wan=none", f"--shards={SHARDS}")
+            root, options = Path(temporary, "vault"), ("--wan=none", f"--shards={plan.shards}")
             brake = Brake(kind, root)
             demo = build.demo(root, *options, workers=plan.workers, variables=brake.environment)
             with demo as file:
@@ -201,33 +205,66 @@ class _SlowVault:
 def measure(builds: Mapping[str, Build], plan: Plan, folder: Path) -> dict[str, OverloadRun]:
     """Offer each build the same loads; returns the runs by their names in the report.
 
+    The loads are multiples of the other build's capacity. If this build has more, it also gets the
+    multiples of its own.
+
     Raises:
         BenchError: a vault did not start, or completed no call.
     """
-    runs = {}
+    runs: dict[str, OverloadRun] = {}
     for kind in plan.bottlenecks:
-        capacity = plan.capacity or _capacity(builds.values(), plan, kind, folder)
-        for load, name in ((load, name) for load in plan.loads for name in builds):
-            label = load if load == "burst" else f"{load:g}"
-            title = f"{kind}, {label}" + ("" if load == "burst" else " times")
-            title += ", the other build" if name == "other" else ""
-            with _SlowVault.of(builds[name], plan, kind, folder) as vault:
-                run = vault.under_load(title, capacity, load)
-            runs[f"{name}.overload.{kind}.{label}"] = run
-            left_out = [f"{title}: left out, because {why}" for why in run.invalid_because]
-            typer.echo(f"    {'; '.join(left_out or rows([run])[1])}")
+        bench = _Bench(builds, plan, kind, folder)
+        capacities = bench.capacities()
+        common = capacities.get("other", capacities["logins"])
+        for load in plan.loads:
+            runs |= bench.for_each_build(partial(bench.run, load, common)).values()
+            if capacities["logins"] > common:
+                runs |= [bench.run(load, capacities["logins"], "logins", is_own=True)]
     return runs
 
 
-def _capacity(builds: Iterable[Build], plan: Plan, kind: Bottleneck, folder: Path) -> float:
-    rates = []
-    for build in builds:
-        with _SlowVault.of(build, plan, kind, folder) as vault:
-            rates.append(vault.peak_rate())
-    typer.echo(f"    {kind}: peak rates of {' and '.join(f'{x:.1f}' for x in rates)} calls/s")
-    if not any(rates):
-        raise BenchError(f"the vault with a slow {kind} completed no call; give it more --seconds")
-    return max(rates)
+@dataclass(frozen=True)
+class _Bench:
+    """The runs with one bottleneck. Each has a new vault."""
+
+    builds: Mapping[str, Build]
+    plan: Plan
+    kind: Bottleneck
+    folder: Path
+
+    def for_each_build(self, work: Callable[[str], T]) -> dict[str, T]:
+        if not self.plan.side_by_side:  # in this thread, Ctrl-C ends the work at once
+            return {name: work(name) for name in self.builds}
+        with ThreadPoolExecutor() as threads:
+            return dict(zip(self.builds, threads.map(work, self.builds), strict=True))
+
+    def capacities(self) -> dict[str, float]:
+        if self.plan.capacity:
+            return dict.fromkeys(self.builds, self.plan.capacity)
+        rates = self.for_each_build(self._peak_rate)
+        listed = " and ".join(f"{rate:.1f}" for rate in rates.values())
+        typer.echo(f"    {self.kind}: peak rates of {listed} calls/s")
+        if not all(rates.values()):
+            raise BenchError(
+                f"a vault with a slow {self.kind} completed no call; give it more --seconds"
+            )
+        return rates
+
+    def _peak_rate(self, name: str) -> float:
+        with _SlowVault.of(self.builds[name], self.plan, self.kind, self.folder) as vault:
+            return vault.peak_rate()
+
+    def run(
+        self, load: OfferedLoad, capacity: float, name: str, *, is_own: bool = False
+    ) -> tuple[str, OverloadRun]:
+        label = load if load == "burst" else f"{load:g}"
+        title = f"{self.kind}, {label}" + ("" if load == "burst" else " times")
+        title += ", the other build" if name == "other" else ", own capacity" * is_own
+        with _SlowVault.of(self.builds[name], self.plan, self.kind, self.folder) as vault:
+            run = vault.under_load(title, capacity, load)
+        left_out = [f"{title}: left out, because {why}" for why in run.invalid_because]
+        typer.echo(f"    {'; '.join(left_out or rows([run])[1])}")
+        return f"{name}.overload.{self.kind}.{label}" + ".own" * is_own, run
 
 
 def rows(runs: Iterable[OverloadRun]) -> list[list[str]]:
@@ -259,9 +296,13 @@ def main(
     ] = False,
     seconds: Annotated[float, typer.Option(min=10, max=3600, help="Of each load.")] = Plan.seconds,
     registrations: Annotated[bool, typer.Option(help="In place of recoveries.")] = False,
-    workers: Annotated[int, typer.Option(min=1, max=SHARDS, help="Of each node.")] = 1,
+    shards: Annotated[int, typer.Option(min=Plan.shards, max=64)] = Plan.shards,
+    workers: Annotated[int, typer.Option(min=1, max=Plan.shards, help="Of each node.")] = 1,
     proxy: Annotated[bool, typer.Option(help="Put a TCP proxy before each node.")] = False,
     other: Annotated[str | None, typer.Option(help="Also measure this commit or checkout.")] = None,
+    side_by_side: Annotated[
+        bool, typer.Option(help="Run both builds at the same time, if the machine has the cores.")
+    ] = False,
     sdk: Annotated[str | None, typer.Option(help="Use this commit's or checkout's SDK.")] = None,
     capacity: Annotated[
         float | None, typer.Option(min=0.1, help="In calls/s, if an earlier run has found it.")
@@ -285,10 +326,12 @@ def main(
                 loads=loads or Plan.loads,
                 seconds=seconds,
                 call="register" if registrations else "recover",
+                shards=shards,
                 workers=workers,
                 proxy=proxy,
                 sdk=None if sdk is None else Build.of(sdk, root / "sdk"),
                 capacity=capacity,
+                side_by_side=side_by_side,
             )
             runs = measure(builds, plan, root).values()
         except (BenchError, VaultError) as error:
