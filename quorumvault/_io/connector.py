@@ -8,11 +8,13 @@ other addresses a head start (docs/protocol/client.md, "Names and addresses").
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import os
 import re
 import socket
 import ssl
+import struct
 import time
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
@@ -35,6 +37,8 @@ STALLED_S: Final = 1.0
 HEAD_START_S: Final = 1.0
 """How long a failed address waits for the others to accept TCP."""
 MAX_FAILURES: Final = 1000
+_RESET_ON_CLOSE: Final = struct.pack("HH" if os.name == "nt" else "ii", 1, 0)
+"""A `struct linger`. The kernel wakes a node for an unused connection unless it ends in a reset."""
 
 _failed_at: Final[dict[tuple[str, int, str], float]] = {}
 """The time of the last failed handshake, by name, port and address."""
@@ -97,6 +101,9 @@ class Dial:
         race, self._race = self._race, None
         if race is not None and not race.take_place():
             self.is_outrun = True
+            for _, each in self._tried:
+                with contextlib.suppress(OSError):  # it is closed already
+                    each.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             raise _OutrunError
         # aiohttp has closed the sockets of all other addresses.
         self._peer = next((address for address, each in self._tried if each.fileno() != -1), None)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import sys
 from urllib.parse import urlsplit
 
 import pytest
 
+from node.listeners import accept_with_first_byte
 from quorumvault import Endpoint
 from quorumvault._io import connector
 from quorumvault._io.messages import Race, Request
@@ -100,6 +102,21 @@ async def test_a_healthy_node_is_looked_up_once_with_its_final_dot(node, tcp):
 async def test_a_request_that_is_outrun_tries_no_further_address(node):
     node.addresses = [GOOD, CLOSED]
     assert (await node.connect(Race(0))).outrun
+
+
+@pytest.mark.skipif(
+    sys.platform != "linux", reason="other systems wake a node for every connection"
+)
+async def test_a_connection_that_is_outrun_does_not_wake_the_node(node):
+    node.addresses = [BAD]
+    with socket.create_server((BAD, node.port)) as listener:
+        accept_with_first_byte(listener)
+        assert (await node.connect(Race(0))).outrun
+        await node.transport.close()
+        with socket.create_connection((BAD, node.port)) as later:
+            later.sendall(b"x")
+            with listener.accept()[0] as first:
+                assert first.recv(1) == b"x"
 
 
 async def test_a_failed_address_does_not_hide_a_more_distant_one(node, tcp):
