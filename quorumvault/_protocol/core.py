@@ -88,9 +88,9 @@ def registered_of(found: Message) -> Registered[Any]:
 
 def status_of(found: Message) -> RecordStatus:
     """The result for the outcome `status`."""
-    fields = {name: found[name] for name in RecordStatus.__dataclass_fields__}
-    for name in ("registration_id", "pending", "moved_from"):
-        fields[name] = decode_binary(found[name])
+    fields = {name: found.get(name) for name in RecordStatus.__dataclass_fields__}
+    for name in ("registration_id", "pending", "moved_from", "record_id"):
+        fields[name] = decode_binary(fields[name])
     fields["receipt"] = msgspec.convert(found["receipt"], Receipt)
     return RecordStatus(**fields)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Final, Literal
 
 if TYPE_CHECKING:
@@ -12,7 +12,7 @@ ERAS_PER_EPOCH: Final = 2**40
 """A restore adds a multiple of this to every era, also to that of an account without a record."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class RecordStatus:
     """What the vault keeps for the account.
 
@@ -38,6 +38,7 @@ class RecordStatus:
             be resumed or abandoned.
         abandoned_is_active: whether the registration that this device abandoned last has taken
             effect all the same. Its password and key are then the valid ones.
+        record_id: the 32-byte id by which the vault's operator finds the account's history.
 
     """
 
@@ -54,6 +55,14 @@ class RecordStatus:
     moved_from: bytes | None = None
     unfinished_registration: bool = False
     abandoned_is_active: bool = False
+    record_id: bytes | None = field(default=None, compare=False)
+
+    def __getstate__(self) -> list[object]:
+        return [getattr(self, each.name) for each in fields(self)]
+
+    def __setstate__(self, state: list[object]) -> None:
+        """A pickle of an earlier release lacks the newest fields, which keep their defaults."""
+        vars(self).update(zip(self.__dataclass_fields__, state, strict=False))
 
 
 def was_used(era: int) -> bool:

@@ -223,6 +223,9 @@ pub struct Status {
     pub unfinished_registration: bool,
     /// The registration that was abandoned last has taken effect all the same.
     pub abandoned_is_active: bool,
+    /// The id by which an operator finds the account in the audit trail.
+    #[cfg(not(target_family = "wasm"))]
+    pub record_id: Option<Id>,
 }
 
 /// How far a key has moved from the previous vault.

@@ -275,6 +275,7 @@ def _print_status(seen: RecordStatus, output: TextFormat) -> None:
         "guesses_remaining": seen.guesses_remaining,
         "limit": seen.limit,
         "era": seen.era,
+        "record_id": None if seen.record_id is None else seen.record_id.hex(),
         "registration_id": registration,
         "pending": None if seen.pending is None else b64u_encode(seen.pending),
         "restored": seen.restored,

@@ -266,6 +266,8 @@ pub(super) fn describe(state: &State, record: &RecordAnswer) -> Status {
         moved_from: moved.and_then(|each| each.source),
         unfinished_registration: state.has_open_registration(),
         abandoned_is_active,
+        #[cfg(not(target_family = "wasm"))]
+        record_id: record.record_id,
     }
 }
 
