@@ -169,6 +169,14 @@ def outbox_key(shard: int, index: int = 0, position: int = 0) -> bytes:
     return b"event/" + u16(shard) + u64(index) + u32(position)
 
 
+def release_key(shard: int, index: int = 0, position: int = 0) -> bytes:
+    """Key of the event that a key was released. These keys come before the shard's first event.
+
+    Release 0.9.0 moves and deletes such a row like any other, but never takes it for its trail.
+    """
+    return outbox_key(shard) + u16(shard) + u64(index) + u32(position)
+
+
 def outbox_shard(key: bytes) -> int:
     """The shard in an `outbox_key`."""
     return int.from_bytes(key[-14:-12], "big")
@@ -177,6 +185,11 @@ def outbox_shard(key: bytes) -> int:
 def outbox_index(key: bytes) -> int:
     """The log index in an `outbox_key`."""
     return int.from_bytes(key[-12:-4], "big")
+
+
+def outbox_place(key: bytes) -> bytes:
+    """The end of an `outbox_key` or `release_key`, which sorts both kinds in log order."""
+    return key[-14:]
 
 
 def marks_key(node: NodeId) -> bytes:

@@ -143,6 +143,9 @@ def assemble(
             key_sets,
             on_token=lambda tenant: metrics.tenant_requests.labels(tenant).inc(),
             on_result=metrics.token,
+            digest=lambda name, token: identifiers.account_hash(
+                identifiers.account_key(record_key, cluster_id, name), token
+            ),
         ),
         queue,
         AccountRate(config.limits.account_per_minute),

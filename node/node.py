@@ -231,6 +231,7 @@ class Node:
         self._key_sets.adopt(opened.config.tenants)
         closing.callback(self._key_sets.close)
         await self._workers.each(Worker.start)
+        closing.push_async_callback(self._audit.write_due)  # only the hosts know who asked
         await self._overview.start(closing)
         await listeners.listen(closing, "ops", self._ops_listener(closing).serve, None)
         # The hosts must run by now, because an operator may send a new cluster file at once.

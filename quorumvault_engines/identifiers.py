@@ -6,6 +6,7 @@ have 32 bytes; `cluster_id` is a UUID and is used as its 16 bytes.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
 from quorumvault_engines._engines import enc_sha256, hmac_sha256
@@ -22,6 +23,8 @@ RECORD_BYTES: Final = 192
 SIGNATURE_BYTES: Final = 64
 PROOF_BOX_BYTES: Final = 61
 MAX_WRAPPED_KEY_BYTES: Final = 1024
+PROBE_ISSUER: Final = "quorumvault-probe"
+_PROBE_ACCOUNT: Final = re.compile(r"probe-[0-9a-f]{16}")
 
 
 def record_id(record_key: bytes, cluster_id: UUID, iss: str, sub: str) -> bytes:
@@ -38,6 +41,11 @@ def account_key(record_key: bytes, cluster_id: UUID, tenant: str) -> bytes:
 def account_hash(key: bytes, sub: str) -> bytes:
     """Return the 16 bytes that stand for an account in events."""
     return hmac_sha256(key, sub.encode())[:16]
+
+
+def is_probe(iss: str, sub: str) -> bool:
+    """Whether a token is of the probe's own tenant, or has a name that the probe makes up."""
+    return iss == PROBE_ISSUER or _PROBE_ACCOUNT.fullmatch(sub) is not None
 
 
 def shard_of(record: bytes, shards: int) -> int:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from chaos.checkers import audit
-from cluster.schema import outbox_key
-from cluster.state_machine.outbox import decode_event
+from cluster.state_machine.outbox import START, decode_event, rows_after
 from node.audit.lines import lines_of
 
 if TYPE_CHECKING:
@@ -25,7 +24,7 @@ def check_trails(
     """Compare the stored events with the history. Call it once all applied entries are durable."""
 
     def stored(store: ReadView) -> list[Line]:
-        rows = store.items("meta", outbox_key(0), outbox_key(world.shards))
+        rows = (row for shard in range(world.shards) for row in rows_after(store, shard, START))
         return [line for _, value in rows for line in lines_of(decode_event(value), 0)]
 
     trails = {
@@ -35,4 +34,4 @@ def check_trails(
     earlier = [
         line for node in world.machines for disk in world.disks(node) for line in stored(disk)
     ]
-    return audit.check(history, records, trails, earlier, world.limit)
+    return audit.check(history, records, trails, earlier, world.limit, releases=True)

@@ -61,10 +61,10 @@ if TYPE_CHECKING:
     from cluster.ports import Ports
     from cluster.raft.boot import BootState
     from cluster.raft.proposals import Waiter
-    from cluster.state_machine.commands import Command
+    from cluster.state_machine.commands import Command, RecordCommand
     from cluster.state_machine.endings import Journal
     from cluster.state_machine.ledger import LedgerRow
-    from cluster.state_machine.outbox import Pending, Position
+    from cluster.state_machine.outbox import Asker, Pending, Position
     from cluster.state_machine.record import Record
     from cluster.types import Access, AttemptId, Era, NodeId, RecordId
 
@@ -296,6 +296,10 @@ class Host:
     def endings(self) -> dict[int, Journal]:
         """The locks and deletions of each shard, as this node has applied them."""
         return self._parts.machine.endings
+
+    def expect(self, command: RecordCommand, asker: Asker) -> None:
+        """Say who asks for a command that is about to be proposed, for the audit trail."""
+        self._core.overlay.outbox.expect(command, asker)
 
     def pending_events(self, after: Mapping[int, Position], limit: int) -> Pending:
         """The account events for the audit trail: at most `limit` of each shard."""

@@ -13,7 +13,7 @@ from quorumvault.events import EventReader, account_hash
 MESSAGES = {
     "account.wrong_guess": "Somebody tried your backup password. Tries left: {left}.",
     "account.exhausted": "No tries are left.",
-    "account.recovered": "The right backup password was entered.",
+    "account.key_released": "Your backup password was entered. If that was not you, contact us.",
     "account.locked": "Your backup key was destroyed. Set up backups again.",
     "account.replaced": "Your backup password or key was changed.",
     "account.deleted": "Your backup key was deleted.",

@@ -10,15 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
 
-from cluster.state_machine.commands import (
-    MOVE_MARK,
-    Attributed,
-    Delete,
-    DeleteOutcome,
-    OutcomeStatus,
-)
+from cluster.state_machine.commands import MOVE_MARK, Delete, DeleteOutcome, OutcomeStatus
 from cluster.state_machine.record import state_of
 from hsm.errors import HsmError, SealBroken
 from node.api import sign_in
@@ -104,9 +97,8 @@ async def delete(
     if reason not in {None, MOVED}:
         raise malformed("reason", f"must be {MOVED}, or left out")
     sign_in.require_recent(context, caller)
-    command = context.replica.attributed(caller, Delete(caller.record_id, era))
-    if reason is not None and isinstance(command, Attributed):
-        command = replace(command, sign_in=MOVE_MARK)
+    mark = None if reason is None else MOVE_MARK
+    command = context.replica.attributed(caller, Delete(caller.record_id, era), mark)
     applied = await context.replica.applied(command)
     outcome = applied.outcome
     if not isinstance(outcome, DeleteOutcome):

@@ -25,6 +25,7 @@ from cluster.state_machine.commands import (
     SignIn,
     unwrapped,
 )
+from cluster.state_machine.outbox import Asker
 from cluster.state_machine.record import Rules
 from cluster.types import AttemptId, Index, RecordId, ShardId
 from node.admission.queue import waited_for_log
@@ -91,9 +92,12 @@ class Replica:
     def attributed(
         self, caller: Caller, command: Attributable, sign_in: SignIn | None = None
     ) -> Command:
-        """The command with its caller and the time."""
+        """The command with its caller and the time. The token's facts stay in this node."""
         owner = Owner(caller.tenant, account_hash(self._account_key(caller.tenant), caller.sub))
-        return Attributed(command, int(self.clock() * 1000), owner, sign_in)
+        attributed = Attributed(command, int(self.clock() * 1000), owner, sign_in)
+        asker = Asker(caller.issuer, caller.token_digest, caller.auth_time, caller.request_id)
+        self._host.expect(attributed, asker)
+        return attributed
 
     def share_servers(self, record_id: bytes) -> list[ShareServer]:
         """The nodes that can give shares for the record: one for each seat, nearest first."""

@@ -10,6 +10,7 @@ steps after the token run in the worker that has the account's shard.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import math
 import random
 import re
@@ -168,7 +169,7 @@ class Api:
 
     async def serve(self, request: web.BaseRequest) -> web.Response:
         """Answer one request, whatever it is."""
-        began = time.perf_counter()
+        began, request_id = time.perf_counter(), _request_id(request)
         raw_path, _, query = request.raw_path.partition("?")
         path, *path_id = split_path(raw_path)
         operation = self._operations.get((request.method, path))
@@ -185,10 +186,10 @@ class Api:
             elif operation.subscription:
                 body = await self._answer_tenant(request, operation, query)
             else:
-                body = await self._answer(request, operation, path_id, query)
+                body = await self._answer(request, request_id, operation, path_id, query)
         except Exception as error:  # noqa: BLE001 - ends the request
             problem = self._problem(error, operation, name)
-        return self._respond(request, name, problem, body, began)
+        return self._respond(request, request_id, name, problem, body, began)
 
     async def _serve_worker(self, call: Call) -> bytes:
         """Answer a request that another worker has received."""
@@ -238,7 +239,12 @@ class Api:
         )
 
     async def _answer(
-        self, request: web.BaseRequest, operation: ApiOperation, path_id: list[str], query: str
+        self,
+        request: web.BaseRequest,
+        request_id: str,
+        operation: ApiOperation,
+        path_id: list[str],
+        query: str,
     ) -> bytes:
         self._intake.check()
         # Neither a slow body nor a request without a token may occupy a place in the queue.
@@ -248,6 +254,7 @@ class Api:
         if "pins" in query:
             self._check_pins(decode_query(query, operation.query, operation.options).get("pins"))
         caller = self._tokens.caller(request.headers.get("Authorization"), operation.scopes)
+        caller = dataclasses.replace(caller, request_id=request_id)
         workers, call = self._workers, _call(request, caller, body)
         with self._counting_source(request, operation, caller):
             if workers is None or (owner := workers.owner(caller.record_id)) == workers.index:
@@ -383,12 +390,12 @@ class Api:
     def _respond(
         self,
         request: web.BaseRequest,
+        request_id: str,
         route: str,
         problem: Problem | None,
         body: bytes,
         began: float,
     ) -> web.Response:
-        request_id = _request_id(request)
         headers = {
             "X-Vault-Node": self._node,
             "X-Request-Id": request_id,

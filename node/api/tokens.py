@@ -73,8 +73,12 @@ class Caller:
     record_id: bytes = field(repr=False)
     limits: SignInLimits = field(default_factory=SignInLimits)
     auth_time: int | None = None
-    """When the user signed in; read only if the tenant has limits."""
+    """When the user signed in, if the token says so."""
     auth_time_claim: str = "auth_time"
+    issuer: str = ""
+    token_digest: str = ""
+    request_id: str = ""
+    """Of the present request. It is no part of the token, so nobody vouches for it."""
 
 
 def _by_issuer(tenants: Sequence[Tenant]) -> dict[str, list[Tenant]]:
@@ -104,6 +108,7 @@ class Tokens:
         key_sets: has the keys of each tenant with a URL.
         on_token: is told the tenant of each token with a known issuer, before any other check.
         on_result: is then told the tenant and "accepted", or the claim that was refused.
+        digest: computes the keyed digest of a tenant's name and a token, for the audit trail.
 
     """
 
@@ -117,7 +122,9 @@ class Tokens:
         *,
         on_token: Callable[[str], None] = lambda _tenant: None,
         on_result: Callable[[str, str], None] = lambda _tenant, _result: None,
+        digest: Callable[[str, str], bytes] = lambda _tenant, _token: b"",
     ) -> None:
+        self._digest = digest
         self._on_token = on_token
         self._on_result = on_result
         self._key_sets = {} if key_sets is None else key_sets
@@ -165,7 +172,7 @@ class Tokens:
         self._on_token(tenants[0].name)
         try:
             tenant, key = self._signer(token, parsed, tenants)
-            caller = self._caller(parsed["payload"], tenant)
+            caller = self._caller(token, parsed["payload"], tenant)
         except Problem as problem:
             # A refusal begins with the name of a claim, which never comes from the token.
             self._on_result(tenants[0].name, problem.detail.partition(": ")[0])
@@ -195,17 +202,25 @@ class Tokens:
             return self._key_sets[tenant.keys].fetched.dropped
         return tenant.dropped_keys
 
-    def _caller(self, claims: Mapping[str, object], tenant: Tenant) -> Caller:
+    def _caller(self, token: str, claims: Mapping[str, object], tenant: Tenant) -> Caller:
         rules = tenant.claims
         sub = _account(claims, rules)
         self._check_audience(claims, rules)
         expires = self._check_times(claims, rules.max_lifetime_s)
         _check_device(claims, rules)
+        try:
+            auth_time = _auth_time(claims, rules, self._clock())
+        except Problem:
+            if tenant.limits.enabled:
+                raise
+            auth_time = None  # only the audit trail would have used it
         return Caller(
             tenant=tenant.name,
             sub=sub,
             limits=tenant.limits,
-            auth_time=_auth_time(claims, rules, self._clock()) if tenant.limits.enabled else None,
+            issuer=str(claims["iss"]),
+            token_digest=self._digest(tenant.name, token).hex(),
+            auth_time=auth_time,
             auth_time_claim=".".join(rules.auth_time),
             scopes=_scopes(claims, rules),
             expires=expires,

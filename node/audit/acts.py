@@ -10,7 +10,7 @@ from aiohttp import web
 
 from cluster.membership.cluster_file import ClusterFileError, parse
 from cluster.transport.listening import caller_address
-from node.audit.lines import Line
+from node.audit.lines import MAX_TEXT, Line
 from node.monitoring.untrusted import cut
 from quorumvault_engines._engines import __version__
 from quorumvault_engines.text import timestamp
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
 CHECKPOINT_PATH: Final = "/v1/audit/checkpoint"
 PRUNE_PATH: Final = "/v1/audit/prune"
-MAX_TEXT: Final = 300
-"""Characters of a path, body or answer that are recorded."""
 
 
 def describe_request(request: web.BaseRequest, certificate: bytes, body: bytes = b"") -> Details:

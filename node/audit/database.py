@@ -10,6 +10,7 @@ import hmac
 import sqlite3
 import time
 from contextlib import closing, contextmanager
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -31,6 +32,8 @@ DIRECTORY_NAME: Final = "audit"
 FILE_NAME: Final = "trail.sqlite"
 PRUNE_LINES: Final = 20_000
 """The most lines that one transaction removes; an operator's call may wait behind it."""
+INSERT_ROWS: Final = 32
+"""Lines in one statement, because each statement hands the interpreter lock to the event loop."""
 SEARCH_S: Final = 0.5
 """How long one call to prune searches the remaining lines. All writes to the trail wait for it."""
 GAP_TENANT: Final = ""
@@ -148,34 +151,38 @@ class Database:
             self._db.execute("REPLACE INTO state VALUES (1, ?, ?)", (data, self._mac(data)))
         self.state = state
 
-    def _insert(self, state: State, line: Line, sign: Callable[[Line], Line] | None = None) -> None:
-        if line.shard is not None:
-            if line.place <= state.positions.get(line.shard, START):
-                return
-            state.positions[line.shard] = line.place
-        state.seq += 1
-        now = timestamp(time.time())
-        line = replace(
-            line, seq=state.seq, time=now, life=self._life, node=self._node, prev=state.hash
-        )
-        data, state.hash = encode_line(sign(line) if sign else line)
-        tenant = GAP_TENANT if line.kind == "gap" else line.tenant
-        row = (state.seq, tenant, line.shard, line.index, line.position, data)
-        self._db.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?)", row)
+    def _insert(
+        self, state: State, lines: Iterable[Line], sign: Callable[[Line], Line] | None = None
+    ) -> None:
+        now, rows = timestamp(time.time()), []
+        for each in lines:
+            if each.shard is not None:
+                if each.place <= state.positions.get(each.shard, START):
+                    continue
+                state.positions[each.shard] = each.place
+            state.seq += 1
+            line = replace(
+                each, seq=state.seq, time=now, life=self._life, node=self._node, prev=state.hash
+            )
+            data, state.hash = encode_line(sign(line) if sign else line)
+            tenant = GAP_TENANT if line.kind == "gap" else line.tenant
+            rows.append((state.seq, tenant, line.shard, line.index, line.position, data))
+        for start in range(0, len(rows), INSERT_ROWS):
+            some = rows[start : start + INSERT_ROWS]
+            marks = ", ".join(["(?, ?, ?, ?, ?, ?)"] * len(some))
+            self._db.execute(f"INSERT INTO lines VALUES {marks}", [*chain(*some)])  # noqa: S608
 
     def append(self, lines: Iterable[Line], sign: Callable[[Line], Line] | None = None) -> int:
         """Add the lines, except events that the trail has already; return the last number."""
         with self._writing() as state:
-            for line in lines:
-                self._insert(state, line, sign)
+            self._insert(state, lines, sign)
         return state.seq
 
     def resume_after(self, head: State, lines: Iterable[Line]) -> None:
         """Continue the chain after `head`, although this file lacks lines up to it."""
         with self._writing() as state:
             state.seq, state.hash = head.seq, head.hash
-            for line in lines:
-                self._insert(state, line)
+            self._insert(state, lines)
 
     def read(self, after: int, limit: int) -> list[tuple[int, bytes]]:
         """Numbers and lines, oldest first."""
@@ -294,7 +301,7 @@ class Database:
             if shard is not None:
                 state.pruned[shard] = index, position
         self._db.execute("DELETE FROM lines WHERE seq <= ?", (through,))
-        self._insert(state, Line(kind="pruned", details={"through": through, **details}))
+        self._insert(state, [Line(kind="pruned", details={"through": through, **details})])
 
     def close(self) -> None:
         """Close the file."""

@@ -11,20 +11,25 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cluster.state_machine.outbox import Gap, Kind
+from node.monitoring.untrusted import cut
 from quorumvault_engines.api import MOVED
 from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from cluster.state_machine.outbox import AccountEvent, Position
+    from cluster.state_machine.outbox import AccountEvent, Asker, Position
 
 FIRST_PREV: Final = "0" * 64
 """The `prev` of line 1."""
 DIRECTORY_NODE: Final = 0
 """The `node` of lines in the trail of the cluster directory."""
+MAX_TEXT: Final = 300
+"""Characters of a text from outside that are recorded."""
+RELEASED: Final = "key-released"
 KINDS: Final = (
     *get_args(Kind),
+    RELEASED,
     *("exhausted", "request", "result", "refused", "command", "started", "stopped"),
     *("certificate", "checkpoint", "gap", "pruned", "trail-lost"),
 )
@@ -98,7 +103,7 @@ def hash_matches(data: bytes) -> bool:
     return data.endswith(_HASH_FIELD % digest.encode())
 
 
-def lines_of(event: AccountEvent | Gap, epoch: int) -> Iterator[Line]:
+def lines_of(event: AccountEvent | Gap, epoch: int, asker: Asker | None = None) -> Iterator[Line]:
     """The line of an event; the last wrong guess is followed by `exhausted`."""
     entry = f"{epoch}-{event.shard}-{event.index}"
     line = Line(
@@ -113,7 +118,7 @@ def lines_of(event: AccountEvent | Gap, epoch: int) -> Iterator[Line]:
         return
     line = replace(
         line,
-        kind=event.kind,
+        kind=RELEASED if event.is_release else event.kind,
         tenant=event.owner.tenant if event.owner else None,
         account=event.owner.account.hex() if event.owner else None,
         record=event.record_id.hex(),
@@ -121,8 +126,16 @@ def lines_of(event: AccountEvent | Gap, epoch: int) -> Iterator[Line]:
         guesses_remaining=None if event.moved else event.guesses_remaining,
         reason=MOVED if event.moved else None,
         at=timestamp(event.time_ms / 1000) if event.time_ms else None,
+        details=asker and _describe(asker),
     )
     yield line
     if event.kind == "wrong-guess" and event.guesses_remaining == 0:
         position = event.position + 1
         yield replace(line, kind="exhausted", id=f"{entry}-{position}", position=position)
+
+
+def _describe(asker: Asker) -> Details:
+    details: Details = {"issuer": cut(asker.issuer, MAX_TEXT), "token_digest": asker.token_digest}
+    if asker.auth_time is not None:
+        details["signed_in"] = timestamp(asker.auth_time)
+    return details | {"request_id": asker.request_id}

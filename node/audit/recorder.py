@@ -19,9 +19,9 @@ from cluster.transport.certificates import CertificateError
 from cluster.types import HostStopped
 from cluster.workers import WorkerSlot
 from node.audit import checkpoints
-from node.audit.acts import MAX_TEXT, new_certificate
+from node.audit.acts import new_certificate
 from node.audit.database import Database, TrailError
-from node.audit.lines import Line, lines_of
+from node.audit.lines import MAX_TEXT, RELEASED, Line, lines_of
 from node.logs import Throttle
 from node.monitoring.untrusted import cut
 
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 FLUSH_S: Final = 0.25
 IDLE_S: Final = 1.0
-"""Replaces FLUSH_S while nothing happens; a login with the right password is no event."""
+"""Replaces FLUSH_S while nothing but logins happens, so that many of them share one fsync."""
 EVENTS_PER_FLUSH: Final = 4096
 """Of all shards together. The event loop reads them, so this bounds its pause."""
 CHECKPOINT_S: Final = 60.0
@@ -67,7 +67,7 @@ class Recorder:
         self._events = events
         self._queued: list[Line] = []
         self._busy = asyncio.Event()
-        """A line was queued or written since the last flush began."""
+        """The next flush must come soon."""
         self._strangers = Throttle(STRANGERS_PER_SECOND)
         self._through: list[int] = []
         self._released = 0
@@ -93,7 +93,7 @@ class Recorder:
             self._report_loss(self.trail.loss)
         self._release()
         self._certificate = self._running().pair.own
-        duty = supervisor.start(Duty("audit-trail", self._write_due, self._until_due))
+        duty = supervisor.start(Duty("audit-trail", self.write_due, self._until_due))
         try:
             yield
         finally:
@@ -106,6 +106,7 @@ class Recorder:
     async def record(self, actor: str, details: Details) -> int:
         """Record a request durably and return its number. After TrailError, refuse the request."""
         line = Line(kind="request", actor=actor, details=details)
+        self._busy.set()
         try:
             async with running_timeout(WRITE_S):
                 return await self._write(line)
@@ -160,10 +161,13 @@ class Recorder:
         """Move the events that are due from the store to the trail. Raises TrailError."""
         limit = EVENTS_PER_FLUSH // self._cluster.shards
         found = await self._workers.each(Host.pending_events, self.trail.positions, limit)
-        events = [event for each in found for event in each.events]
+        events, epoch = [event for each in found for event in each.events], self._cluster.epoch
         through = {shard: index for each in found for shard, index in each.through.items()}
         if events or self._queued:
-            await self._write(*(x for each in events for x in lines_of(each, self._cluster.epoch)))
+            lines = [line for event, asker in events for line in lines_of(event, epoch, asker)]
+            if len(events) >= limit or any(line.kind != RELEASED for line in lines):
+                self._busy.set()
+            await self._write(*lines)
         self._through = [through[shard] for shard in sorted(through)]
         self.trail.through = through
         if self._released != self.trail.head:
@@ -178,7 +182,6 @@ class Recorder:
             del self._queued[: len(queued)]
             return seq
 
-        self._busy.set()
         return await self.trail.run(write)
 
     def _release(self) -> None:
@@ -220,7 +223,8 @@ class Recorder:
             await asyncio.sleep(FLUSH_S)
         self._busy.clear()
 
-    async def _write_due(self) -> None:
+    async def write_due(self) -> None:
+        """Flush, and sign if that is due. A failure of the trail is reported, not raised."""
         if self._certificate != (certificate := self._running().pair.own):
             self.record_later(new_certificate(certificate))
             self._certificate = certificate

@@ -40,6 +40,18 @@ def test_each_later_login_excuses_one_guess_of_an_era(guesses_by_era, required):
     assert sum("no trail has the wrong guess" in str(each) for each in found) == required
 
 
+def test_every_node_must_have_the_release_of_each_acknowledged_proof():
+    def found(trails):
+        told = audit.check(list(history_of([1])), {"alice": b"a"}, trails, [], 10, releases=True)
+        return [each.sentence for each in told if "release" in each.sentence]
+
+    release = Line(kind="key-released", id="0-0-2-1", record="61", version=2, shard=0, index=2)
+    registered = replace(release, kind="registered", id="0-0-0-0", version=0, index=0)
+    assert not found({1: [registered, release]})
+    assert "no trail has the release" in found({1: [registered]})[0]
+    assert "node 2 lacks key-released" in found({1: [registered, release], 2: [registered]})[0]
+
+
 @pytest.mark.parametrize(
     "missing", ["registered", "wrong-guess", "exhausted", "recovered", "locked", "deleted"]
 )

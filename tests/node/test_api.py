@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-import socket
 import time
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import closing
 from uuid import UUID
 
-import aiohttp
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -18,7 +16,6 @@ from structlog.testing import capture_logs
 
 from node.api.fields import KINDS, REQUIRED
 from node.config.schema import ClientsTable, Limits
-from node.listeners import Listeners
 from node.monitoring.guess_sources import GuessSource
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import (
@@ -32,24 +29,13 @@ from quorumvault_engines.api import (
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from quorumvault_engines.identifiers import pins_digest
 from tests.support.cluster.table_cluster import restored
-from tests.support.node.api_client import ApiClient
+from tests.support.node.api_client import ApiClient, listening
 from tests.support.node.bad_keys import LOW_ORDER_KEY, NOT_AN_ELEMENT
 from tests.support.node.memory_vault import CLUSTER_ID, LIMIT, MemoryVault
 from tests.support.node.phone import DirectPhone
 
 ZERO_ID = b64u_encode(bytes(32))
 IDENTITY = bytes(32)
-
-
-@asynccontextmanager
-async def listening(vault: MemoryVault, node: int = 1):
-    bound = socket.create_server(("127.0.0.1", 0))
-    url = f"http://127.0.0.1:{bound.getsockname()[1]}"
-    async with AsyncExitStack() as closing:
-        serve = vault.nodes[node].api.serve
-        await Listeners({"client": bound}, 128).listen(closing, "client", serve, None)
-        async with aiohttp.ClientSession(url) as session:
-            yield session
 
 
 @pytest.fixture

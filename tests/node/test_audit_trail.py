@@ -11,8 +11,8 @@ import pytest
 from chaos.sim import CLUSTER, Account, World
 from cluster.schema import outbox_key
 from cluster.state_machine import record as transitions
-from cluster.state_machine.commands import MOVE_MARK, Attributed, Owner
-from cluster.state_machine.outbox import Outbox
+from cluster.state_machine.commands import MOVE_MARK, PROBE_MARK, Attributed, Owner
+from cluster.state_machine.outbox import Asker, Outbox, decode_event
 from cluster.state_machine.record import Rules
 from cluster.state_machine.restore import restored
 from node.audit.lines import Line
@@ -21,6 +21,8 @@ from tests.support.node.audited import Audited
 
 OWNER = Owner("shop", bytes(range(16)))
 USER = Account("user")
+RELEASED = "key-released"
+THIEF = Asker("https://id.example.com", "ab" * 16, 1500, "request-1")
 
 
 @pytest.fixture
@@ -44,12 +46,16 @@ def apply(world, *commands):
     world.run(0.3)
 
 
-async def test_a_login_leaves_no_line_and_no_row(world, node):
+@pytest.mark.parametrize(
+    ("mark", "kinds"), [(None, [RELEASED]), (MOVE_MARK, [RELEASED]), (PROBE_MARK, [])]
+)
+async def test_a_login_leaves_one_line_and_no_row_unless_it_is_the_probes(world, node, mark, kinds):
     apply(world, USER.charge(1))
     assert await node.kinds() == ["registered"]
-    apply(world, USER.prove(1))
+    apply(world, Attributed(USER.prove(1), 1500, OWNER, mark))
+    assert await node.kinds() == ["registered", *kinds]
     world.run(3)
-    assert await node.kinds() == ["registered"]
+    assert await node.kinds() == ["registered", *kinds]
     assert not list(world.nodes[1].store.items("meta", outbox_key(0), outbox_key(2)))
 
 
@@ -61,23 +67,25 @@ async def test_a_guess_without_a_proof_is_reported_before_later_events(world, no
     world.run(2)
     assert await node.kinds() == ["registered", "wrong-guess", "registered"]
     apply(world, USER.prove(1))
-    assert (await node.kinds())[3:] == ["recovered"]
+    assert (await node.kinds())[3:] == ["recovered", RELEASED]
 
 
 async def test_the_right_password_as_the_last_guess_is_not_exhausted(world, node):
     apply(world, *map(USER.charge, range(3)), USER.prove(2))
     apply(world, USER.register(2), USER.activate(2), USER.delete(3))
-    assert (await node.kinds())[1:] == [*["wrong-guess"] * 2, "recovered", "replaced", "deleted"]
+    kinds = [*["wrong-guess"] * 2, "recovered", RELEASED, "replaced", "deleted"]
+    assert (await node.kinds())[1:] == kinds
 
 
 @pytest.mark.parametrize("first", [0, 2])
-async def test_logins_at_the_same_time_leave_no_line(world, node, first):
+async def test_logins_at_the_same_time_leave_only_their_releases(world, node, first):
     apply(world, *map(USER.charge, range(3)), USER.prove(first))
     assert await node.kinds() == ["registered"]
     apply(world, USER.charge(3, era=2), USER.charge(4, era=2), USER.prove(3, era=2))
     apply(world, USER.charge(5, era=3), USER.prove(5, era=3))
     world.run(3)
-    assert await node.kinds() == ["registered"]
+    assert await node.kinds() == ["registered", *[RELEASED] * 3]
+    world.run(0.3)
     assert not list(world.nodes[1].store.items("meta", outbox_key(0), outbox_key(2)))
     assert not world.nodes[1].host._core.overlay.outbox._open
 
@@ -89,7 +97,7 @@ async def test_another_devices_login_does_not_hide_a_wrong_guess(world, node, ri
     world.run(2)
     apply(world, USER.charge(2, era=2), USER.prove(2, era=2))
     told = [(line.kind, line.guesses_remaining) for line in (await node.lines())[1:]]
-    assert told == [("wrong-guess", left), ("recovered", 3)]
+    assert told == [("wrong-guess", left), ("recovered", 3), (RELEASED, 3), (RELEASED, 3)]
     assert not world.nodes[1].host._core.overlay.outbox._open
 
 
@@ -98,7 +106,7 @@ async def test_a_second_login_explains_only_one_of_the_guesses_before_the_first(
     apply(world, USER.charge(3, era=2), USER.prove(3, era=2))
     world.run(3)
     told = [(line.kind, line.guesses_remaining) for line in (await node.lines())[1:]]
-    assert told == [("wrong-guess", 2), ("recovered", 3)]
+    assert told == [("wrong-guess", 2), ("recovered", 3), (RELEASED, 3), (RELEASED, 3)]
     assert not world.nodes[1].host._core.overlay.outbox._open
 
 
@@ -107,7 +115,7 @@ async def test_a_reported_guess_is_followed_by_recovered_when_two_devices_log_in
     world.run(2)
     apply(world, USER.charge(1), USER.charge(2), USER.prove(1))
     apply(world, USER.charge(3, era=2), USER.prove(3, era=2))
-    assert await node.kinds() == ["registered", "wrong-guess", "recovered"]
+    assert await node.kinds() == ["registered", "wrong-guess", "recovered", RELEASED, RELEASED]
 
 
 class Story:
@@ -130,11 +138,12 @@ class Story:
         return self.say(USER.charge(attempt, self.record.era), USER.prove(attempt, self.record.era))
 
     def wait(self):
-        """Let the held events go, and return all events so far."""
+        """Let the held events go, and return all events so far except the releases."""
         while self.outbox.waiting():
             self.outbox.tick(7)
         assert not self.outbox._open
-        return [(x.kind, x.guesses_remaining) for x in self.outbox._changed.values() if x]
+        events = filter(None, self.outbox._changed.values())
+        return [(x.kind, x.guesses_remaining) for x in events if not x.is_release]
 
 
 def test_overtaken_devices_leave_no_event_whether_they_prove_late_or_log_in_again(world):
@@ -183,7 +192,7 @@ def test_a_late_proof_whose_guess_was_reported_withdraws_no_other(world):
     assert story.wait() == [("wrong-guess", 11), ("wrong-guess", 10), ("recovered", 12)]
 
 
-def test_the_last_proof_sent_again_is_no_event(world):
+def test_the_last_proof_sent_again_is_no_recovery(world):
     story = Story(world).log_in(0).say(USER.charge(1, 2), USER.prove(0))
     assert story.wait() == [("wrong-guess", 11)]
 
@@ -192,7 +201,8 @@ async def test_a_late_proof_is_reported_and_does_not_stop_the_lock(world, node):
     apply(world, USER.charge(0), USER.prove(0), *(USER.charge(n, era=2) for n in (1, 2, 3)))
     assert world.applied(2, USER.prove(3, era=1)).status == "same"
     world.run(2)
-    assert (await node.kinds())[1:] == [*["wrong-guess"] * 3, "exhausted", "recovered", "locked"]
+    kinds = [RELEASED, *["wrong-guess"] * 3, "exhausted", "recovered", RELEASED, "locked"]
+    assert (await node.kinds())[1:] == kinds
 
 
 @pytest.mark.parametrize(("guesses", "kinds"), [(1, []), (2, ["wrong-guess", "recovered"])])
@@ -204,7 +214,7 @@ def test_the_made_up_attempts_of_a_restore_are_no_wrong_guesses(world, guesses, 
         before, (record, outcome) = record, transitions.apply(rules, record, command)
         assert outcome.status == "done"
         outbox.note((7, index, 0), command, before, outcome)
-    assert [event.kind for event in outbox._changed.values() if event] == kinds
+    assert [x.kind for x in outbox._changed.values() if x and not x.is_release] == kinds
 
 
 async def test_deleting_a_registration_that_was_never_activated_is_no_event(world, node):
@@ -236,11 +246,84 @@ async def test_a_node_that_is_cut_off_does_not_report_a_login_as_wrong(world, no
     world.heal()
     world.until(world.settled)
     world.run(0.3)
-    assert await node.kinds() == ["registered"]
+    assert await node.kinds() == ["registered", RELEASED]
+
+
+async def test_every_proof_that_gets_the_key_is_an_event_and_no_other_is(world, node):
+    """A first proof, a copy of it, one for a past era, and one for an attempt never made."""
+    apply(world, USER.charge(0))
+    proofs = [USER.prove(1), USER.prove(0), USER.prove(0), USER.prove(7), USER.prove(0, era=9)]
+    granted = [world.applied(2, each).grant is not None for each in proofs]
+    assert granted == [False, True, True, True, False]
+    world.run(0.3)
+    assert (await node.kinds())[1:] == [RELEASED] * 3
+
+
+async def test_a_release_is_stored_where_0_9_0_decodes_and_deletes_it_but_never_reports_it(world):
+    apply(world, USER.charge(0), USER.prove(0))
+    shard = world.nodes[1].store.items("meta", outbox_key(0), outbox_key(1))
+    release, registered = ((key, decode_event(value)) for key, value in shard)
+    assert release[0] < outbox_key(0, 0, 1) < registered[0]
+    assert (release[1].kind, release[1].is_release) == ("recovered", True)
+
+
+async def test_logins_do_not_hasten_the_next_flush_unless_they_pile_up(world, node, monkeypatch):
+    await node.lines()
+    for attempt, most, is_due in ((0, 4096, False), (1, world.shards, True)):
+        monkeypatch.setattr("node.audit.recorder.EVENTS_PER_FLUSH", most)
+        node.recorder._busy.clear()
+        apply(world, USER.charge(attempt, attempt + 1), USER.prove(attempt, attempt + 1))
+        assert (await node.kinds())[1:] == [RELEASED] * (attempt + 1)
+        assert node.recorder._busy.is_set() == is_due
+
+
+def ask(world, asker, *commands):
+    for command in (Attributed(each, 1500, OWNER) for each in commands):
+        world.nodes[1].host.expect(command, asker)
+        apply(world, command)
+
+
+async def test_only_the_entry_node_says_who_asked_even_after_a_failure(world, node, tmp_path):
+    owner = Asker("é\x1b[2J" + "x" * 999, "cd" * 16, None, "request-2")
+    ask(world, THIEF, USER.charge(0))
+    ask(world, owner, USER.charge(1), USER.prove(1))
+    ask(world, THIEF, USER.delete(2))
+    node.set_writable(writable=False)
+    with pytest.raises(TrailError):
+        await node.recorder.flush()
+    node.set_writable(writable=True)
+    lines = (await node.lines())[1:]
+    assert [(line.kind, line.details["request_id"]) for line in lines] == [
+        ("wrong-guess", "request-1"),
+        ("recovered", "request-2"),
+        (RELEASED, "request-2"),
+        ("deleted", "request-1"),
+    ]
+    assert lines[0].details == {
+        "issuer": "https://id.example.com",
+        "token_digest": "ab" * 16,
+        "signed_in": "1970-01-01T00:25:00.000Z",
+        "request_id": "request-1",
+    }
+    assert (len(lines[1].details["issuer"]), "signed_in" in lines[1].details) == (300, False)
+    assert lines[1].details["issuer"].isprintable()
+    assert not world.nodes[1].host._core.overlay.outbox._askers
+    with Audited(tmp_path / "other", world, 4) as other:
+        assert [(x.id, x.details) for x in await other.lines()][1:] == [(x.id, None) for x in lines]
+
+
+async def test_a_broken_trail_loses_the_oldest_askers_but_no_event(world, node, monkeypatch):
+    monkeypatch.setattr("cluster.state_machine.outbox.ASKED_EVENTS", 1)
+    monkeypatch.setattr("cluster.state_machine.outbox.ASKED_COMMANDS", 2)
+    ask(world, THIEF, USER.charge(0), USER.prove(0))
+    ask(world, THIEF, USER.delete(2))
+    told = [(line.kind, bool(line.details)) for line in (await node.lines())[1:]]
+    assert told == [(RELEASED, False), ("deleted", True)]
+    assert len(world.nodes[1].host._core.overlay.outbox._asked) == 2
 
 
 async def test_events_survive_a_failing_trail_and_crashes_and_are_written_once(world, tmp_path):
-    apply(world, USER.delete(1))
+    apply(world, USER.charge(0), USER.prove(0), USER.delete(2))
     with Audited(tmp_path, world) as node:
         node.set_writable(writable=False)
         with pytest.raises(TrailError, match="check disk space"):
@@ -249,7 +332,7 @@ async def test_events_survive_a_failing_trail_and_crashes_and_are_written_once(w
     for _ in range(2):  # the second crash comes before the store has deleted the events
         world.nodes[1].crash()
         with Audited(tmp_path, world) as node:
-            assert await node.kinds() == ["registered", "deleted"]
+            assert await node.kinds() == ["registered", RELEASED, "deleted"]
 
 
 async def test_a_snapshot_leaves_a_gap_that_includes_an_open_guess(world, tmp_path, monkeypatch):

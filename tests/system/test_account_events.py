@@ -41,7 +41,7 @@ def test_no_event_is_lost_when_the_app_is_down_and_the_sending_node_dies(
     ):
         alice, cursor = account_hash(reader.account_key(), "alice"), reader.read("now").cursor
         user.register(1, b"right", b"key")
-        user.recover(2, b"right")  # no event
+        user.recover(2, b"right")
         wait_until(lambda: app.events, "the first webhook")
         app.status = 503
         for _ in range(SMALL_LIMIT):
@@ -55,7 +55,8 @@ def test_no_event_is_lost_when_the_app_is_down_and_the_sending_node_dies(
         wait_until(lambda: any(x.type == "account.deleted" for x in app.events), "the backlog", 90)
 
         events = list({each.id: each for each in app.events}.values())
-        kinds = ["registered", *["wrong_guess"] * SMALL_LIMIT, "exhausted", "locked", "deleted"]
+        kinds = ["registered", "key_released", *["wrong_guess"] * SMALL_LIMIT]
+        kinds += ["exhausted", "locked", "deleted"]
         assert [(x.type, x.data.account) for x in events] == [
             (f"account.{x}", alice) for x in kinds
         ]

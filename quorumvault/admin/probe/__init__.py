@@ -2,5 +2,7 @@
 
 from typing import Final
 
-ISSUER: Final = "quorumvault-probe"
+from quorumvault_engines.identifiers import PROBE_ISSUER
+
+ISSUER: Final = PROBE_ISSUER
 """The probe has a tenant of its own, so that its signing key cannot open any user's account."""

@@ -4,11 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 import time
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import aiohttp
 
+from node.listeners import Listeners
 from tests.support.node.memory_vault import MemoryVault
+
+
+@asynccontextmanager
+async def listening(vault: MemoryVault, node: int = 1):
+    bound = socket.create_server(("127.0.0.1", 0))
+    url = f"http://127.0.0.1:{bound.getsockname()[1]}"
+    async with AsyncExitStack() as closing:
+        serve = vault.nodes[node].api.serve
+        await Listeners({"client": bound}, 128).listen(closing, "client", serve, None)
+        async with aiohttp.ClientSession(url) as session:
+            yield session
 
 
 class ApiClient:

@@ -160,6 +160,7 @@ class MemoryHost:
         self.gives_shares = True
         self.scripted = []
         self.proposed = []
+        self.asked = {}
         self.sends = 1
         self.jumped = False
         self.leader = 1
@@ -187,6 +188,9 @@ class MemoryHost:
             done = self.waiting.pop(self.applied, None)
             if done is not None:
                 done(Applied(outcome, shard, self.applied, self.sends, self.jumped))
+
+    def expect(self, command, asker):
+        self.asked[command] = asker
 
     def propose(self, command, *, timeout_s, done, shard=None):
         self.proposed.append(unwrapped(command))
