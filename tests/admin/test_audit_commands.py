@@ -18,7 +18,8 @@ from quorumvault.cli.exits import Failure
 from tests.support.cluster.table_cluster import CLUSTER_ID
 from tests.support.node.audited import AUTHORITY, pair_of
 
-LOCKED = Line(kind="locked", id="0-0-7-0", record="ab", shard=0, index=7, position=0)
+RECORD = "ab" * 32
+LOCKED = Line(kind="locked", id="0-0-7-0", record=RECORD, shard=0, index=7, position=0)
 ACTS = [Line(kind="request", actor=name) for name in ("operator ada", "é\n\x1b[2J")]
 
 
@@ -134,7 +135,71 @@ def test_show_lists_each_event_once_without_control_characters(rows):
     shown = run("show trail").stdout
     assert (shown.count("locked"), shown.count("request"), shown.count("\n")) == (1, 4, 7)
     assert "é ?[2J" in shown
-    assert run("show trail --account AB").stdout.endswith("record ab\n")
+    assert run(f"show trail --account {RECORD.upper()}").stdout.endswith(f"record {RECORD}\n")
+
+
+def event(index, kind, at, **asker):
+    return replace(
+        LOCKED, kind=kind, id=f"0-0-{index}-0", index=index, at=at, details=asker or None
+    )
+
+
+def history(trails, options=""):
+    rows = (row for node, lines in trails.items() for row in exported(f"n{node}", node, lines))
+    Path("trail").write_text("\n".join(rows))
+    return run(f"show trail --account {RECORD} {options}")
+
+
+@pytest.mark.usefixtures("rows")
+def test_a_history_is_in_log_order_with_each_event_once_and_who_asked():
+    """The clock of node 4, which took the deletion, is behind."""
+    taken, deleted = event(3, "key-released", "12:00"), event(4, "deleted", "11:00")
+    trails = {node: [event(2, "registered", "10:00"), taken, deleted] for node in range(1, 6)}
+    trails[2][1] = replace(taken, details={"issuer": "app\n\x1b[2J", "token_digest": "01"})
+    trails[4][2] = replace(deleted, details={"issuer": "backend"})
+    result = history(trails)
+    assert [row.replace(f" record {RECORD}", "") for row in result.stdout.splitlines()] == [
+        "10:00  registered   ; caller unknown",
+        "12:00  key-released ; asked at node 2: issuer=app ?[2J token_digest=01",
+        "11:00  deleted      ; asked at node 4: issuer=backend",
+    ]
+    assert (result.stderr, result.exit_code) == ("", 0)
+
+
+WHOLE = dict.fromkeys(range(1, 6), (LOCKED,))
+
+
+@pytest.mark.usefixtures("rows")
+@pytest.mark.parametrize(
+    ("trails", "options", "words"),
+    [
+        (WHOLE, "--kind deleted", "no event matches"),
+        ({1: [LOCKED], 3: [LOCKED]}, "", "some nodes are missing (nodes read: 1, 3)"),
+        (WHOLE | {6: []}, "", "the trail of node 6 begins only at 2"),
+        (WHOLE | {2: [Line(kind="trail-lost")]}, "", "node 2 may lack events"),
+        (WHOLE | {2: [Line(kind="gap", shard=0, after=1, index=8)]}, "", "node 2 may lack events"),
+        (WHOLE | {2: [Line(kind="gap", shard=1, after=1, index=8)]}, "", ""),
+        (WHOLE | {2: [event(6, "deleted", "1")]}, "--last 1", "--last 0 shows all"),
+        (WHOLE | {n: [event(6, "deleted", "1", issuer=str(n))] for n in (1, 2)}, "", "--node 2"),
+    ],
+)
+def test_a_history_says_what_it_may_lack(trails, options, words):
+    said = history(trails, options).stderr
+    assert words in said
+    assert said.count("\n") == bool(words)
+
+
+def test_a_history_says_that_a_pruned_trail_begins_later(rows):
+    Path("trail").write_text("\n".join(rows[2:]))
+    assert "node 1 begins only at" in run(f"show trail --account {'cd' * 16}").stderr
+
+
+@pytest.mark.usefixtures("rows")
+def test_the_last_lines_are_the_same_if_others_are_dropped_on_the_way(monkeypatch):
+    monkeypatch.setattr("quorumvault.admin.audit.merge.SPARE_LINES", 1)
+    events = [event(index, "deleted", str(index)) for index in range(1, 9)]
+    shown = history({1: events, 2: events}, "--last 2").stdout
+    assert [row[0] for row in shown.splitlines()] == ["7", "8"]
 
 
 @pytest.mark.usefixtures("rows")
@@ -155,6 +220,7 @@ def test_commands_on_the_cluster_directory_are_audited_in_a_hash_chain():
         ("verify ca.pem", "give --ca"),
         ("show nothing", "nothing cannot be read"),
         ("show ca.pem --kind lock", "'lock' is unknown"),
+        *((f"show ca.pem --account {x}", "record status") for x in ("xenia", "ab", "a" * 48)),
         ("export --data-dir .", "give the data_dir of a node"),
     ],
 )

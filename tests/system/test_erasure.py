@@ -28,6 +28,7 @@ from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.text import timestamp
 from tests.support import forked
 from tests.support.docs.pages import ROOT, blocks
+from tests.support.system.accounts import Account
 from tests.support.system.admin_session import AdminSession
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
@@ -39,7 +40,7 @@ pytestmark = pytest.mark.system
 PAGE = "docs/operate/accounts.md"
 CLOSE, BOTH_VAULTS = blocks(PAGE)["Close an account"]
 (PRUNE,) = blocks(PAGE)["Prune the audit trail"]
-(REQUEST,) = blocks(PAGE)["A request for one's data"]
+LOOK_UP, HISTORY = blocks(PAGE)["What happened to a key"]
 (NEW_PROVIDER,) = blocks(PAGE)["A new identity provider"]
 (COMPACT,) = re.findall(r"(?m)^   ```sh\n(.*)", (ROOT / PAGE).read_text())
 LIMIT = 3
@@ -82,13 +83,51 @@ def test_a_user_gets_their_data_and_the_name_is_recycled(shared_vault):
             key = second.register("second").backup_key
             assert second.recover("second") == key
         operator = {"QUORUMVAULT_CONNECTION": str(shared_vault.connection_file)}
-        shown = shell(REQUEST, USER_ID="olivia", ACCOUNT_HASH=hashed, **operator)
-    status, *events = shown.splitlines()
-    assert json.loads(status)["state"] == "active"
-    assert [each.split()[1] for each in events] == ["registered", "deleted", "registered"]
+        events = shell(HISTORY, RECORD_ID=hashed, **operator).splitlines()
+    kinds = [each.split()[1] for each in events]
+    assert kinds[:4] == ["registered", "deleted", "registered", "key-released"]
 
 
-@pytest.mark.parametrize("recipe", [CLOSE, PRUNE, COMPACT, REQUEST], ids=range(4))
+def test_two_commands_tell_a_thief_from_the_owner_and_the_backend(shared_vault):
+    vault, auth_time = shared_vault, int(time.time()) - 60
+    write_backend("backend.json", vault, "backend")
+    table = f'[[tenants]]\nname = "theft"\n{own_key(vault)}\n'
+    owner, thief = Account(vault, ""), Account(vault, "")
+    owner.client.token = vault.token("xenia", iss="theft")
+    thief.client.token = vault.token("xenia", iss="theft", auth_time=auth_time)
+    with further_tables(vault) as configure, owner.client, thief.client:
+        assert configure(f'{table}iss = "theft"\n{table}iss = "backend"') == {200}
+        owner.register(1, b"right", b"key")
+        assert thief.recover(2, b"right") == b"key"
+        thief.guess(3, b"wrong")
+        thief.client.must(thief.url(4), "DELETE", f"/v1/record?era={thief.look(4).era}")
+        owner.register(5, b"new", b"key")
+        shell(CLOSE, USER_ID="xenia")
+        (record_id,) = re.findall(r"(?m)^record_id: (.*)", shell(LOOK_UP, USER_ID="xenia"))
+    operator = {"QUORUMVAULT_CONNECTION": str(vault.connection_file), "RECORD_ID": record_id}
+
+    def whole_history():
+        shown = shell(HISTORY, **operator)
+        return shown.count("asked at") == 6 and shown
+
+    shown = wait_until(whole_history, "the last deletion")
+    told = re.findall(r"Z  (\S+) .*node (\d): issuer=(\w+) token_digest=(\w+) (\S+)", shown)
+    kinds, nodes, issuers, digests, times = zip(*told, strict=True)
+    assert kinds == (
+        "registered",
+        "key-released",
+        "wrong-guess",
+        "deleted",
+        "registered",
+        "deleted",
+    )
+    assert (nodes[:5], issuers) == (tuple("12345"), (*["theft"] * 5, "backend"))
+    assert [digests.index(each) for each in digests] == [0, 1, 1, 1, 0, 5]
+    assert set(times[1:4]) == {f"signed_in={timestamp(auth_time)}"}
+    assert not any(each in shown for each in ("xenia", thief.client.token, "127.0.0."))
+
+
+@pytest.mark.parametrize("recipe", [CLOSE, PRUNE, COMPACT], ids=range(3))
 def test_a_recipe_fails_if_any_of_its_steps_fails(recipe):
     """Each program of the recipe becomes a shell function, and one call after the other fails."""
     script, steps = re.subn(r"(?m)(^|&&|;|\|+) *[a-z-]+ ", r"\1 step ", recipe)

@@ -67,18 +67,13 @@ class Reader:
                     for data in sources.read_node(self._client, node, after):
                         yield self._client.nodes[node].admin, data
 
-    def distinct(self, wanted: Callable[[Line], bool]) -> Iterator[Line]:
-        """Yield each wanted line once. An account event that several nodes have counts as one."""
-        seen: set[str] = set()
+    def lines(self) -> Iterator[Line]:
+        """Yield the lines of all trails."""
         for place, data in self.rows():
-            line = parse_line(data)
-            if line is None:
-                self._report(f"{place}: not a whole audit line")
-                continue
-            name = f"{line.life} {line.id}" if line.record else line.hash
-            if wanted(line) and name not in seen:
-                seen.add(name)
+            if line := parse_line(data):
                 yield line
+            else:
+                self._report(f"{place}: not a whole audit line")
 
     def verify(self, authority_files: Sequence[Path]) -> tuple[list[Chain], list[Finding]]:
         """Check all lines. Return the trails that were read, and the findings."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
-import heapq
+import re
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -84,37 +84,52 @@ def show(
     ] = None,
     tenant: Annotated[str | None, typer.Option(help="Show only this tenant's lines.")] = None,
     account: Annotated[
-        str | None, typer.Option(metavar="HASH", help="Filter by this account hash or record id.")
+        str | None,
+        typer.Option(metavar="ID", help="Show the history of this record id or account hash."),
     ] = None,
     last: Annotated[int, typer.Option(min=0, help="How many lines to show; 0 shows all.")] = 100,
     output: OutputLines = Format.TABLE,
 ) -> None:
     """Merge the audit trails of all nodes by time, and show them without verifying them.
 
-    An account's event appears once, even if several nodes logged it.
+    An account's event appears once, even if several nodes logged it, with who asked for it. With
+    --account, the command also says what the history may lack.
     """
     import msgspec
 
     from node.audit.lines import KINDS
+    from quorumvault.admin.audit.merge import Merge
     from quorumvault.admin.audit.reader import Reader
 
     if unknown := set(kind or ()) - set(KINDS):
         raise Failure(f"--kind {min(unknown)!r} is unknown: use {', '.join(KINDS)}", Exit.USAGE)
+    account = None if account is None else account.strip().lower()
+    if account is not None and not re.fullmatch(r"([0-9a-f]{32}){1,2}", account):
+        raise Failure(
+            "--account takes a record id of 64 hex digits or an account hash of 32, because the"
+            " vault knows no names: the tenant gets the id with 'quorumvault record status'",
+            Exit.USAGE,
+        )
 
     def wanted(line: Line) -> bool:
         return (
             (line.kind in kind if kind else line.kind != "checkpoint")
             and tenant in (None, line.tenant)
-            and (account is None or account.strip().lower() in (line.account, line.record))
+            and (account is None or account in (line.account, line.record))
         )
 
     reader = Reader(files or [], connection, node, print_message)
-    dated = ((each.at or each.time, n, each) for n, each in enumerate(reader.distinct(wanted)))
-    for _, _, line in sorted(heapq.nlargest(last, dated) if last else dated):
+    merged = Merge(reader.lines(), wanted, last, one_account=account is not None)
+    for line in merged.lines:
         if output is Format.JSON:
             print_json(msgspec.to_builtins(line))
         else:
             typer.echo(render(line))
+    if account is not None:
+        if not merged.lines:
+            print_message("no event matches: check the id, the other filters and the vault")
+        for doubt in merged.doubts():
+            print_warning(doubt)
     _exit_if_unanswered(reader)
 
 

@@ -21,19 +21,23 @@ _HIDDEN: Final = ("call", "certificate", "certificates", "signature", "sha256", 
 
 def render(line: Line) -> str:
     """One line for a terminal."""
+    details = line.details or {}
+    facts = [f"{name}={value}" for name, value in details.items() if name not in _HIDDEN]
     if line.record is not None:
         who = f"{line.tenant} {line.account}" if line.account else f"record {line.record}"
         left = "" if line.guesses_remaining is None else f", guesses left: {line.guesses_remaining}"
         text = who + left + (f", {line.reason}" if line.reason else "")
+        if facts:
+            text += f"; asked at node {line.node}: {' '.join(facts)}"
+        elif line.kind != "locked":  # The vault does that by itself.
+            text += "; caller unknown"
     elif line.kind == "gap":
         text = f"node {line.node}: shard {line.shard}, entries after {line.after} to {line.index}"
     else:
-        details = line.details or {}
-        facts = (f"{name}={value}" for name, value in details.items() if name not in _HIDDEN)
         where = f"node {line.node}" if line.node else "directory"
         actor = f", {line.actor}" if line.actor else ""
         text = " ".join(filter(None, (f"{where}{actor}:", str(details.get("call", "")), *facts)))
-    return one_line(f"{line.at or line.time}  {line.kind:<11}  {text.removesuffix(':')}")
+    return one_line(f"{line.at or line.time}  {line.kind:<12}  {text.removesuffix(':')}")
 
 
 def show_verdict(
