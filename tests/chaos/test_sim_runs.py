@@ -78,6 +78,7 @@ BROKE_A_RULE_ONCE = {
     1903921: "a proof among many silent guesses was not found",
     1002370: "rows ahead of a joiner that was itself behind were thrown away",
 }
+"""A seed's run changes with the simulator, so each of these causes also has a test of its own."""
 SEEDS = (*range(1, 7), 900386)
 """The first six find most bugs that the simulator finds in bug-bank.md; more: `make soak`."""
 BEFORE_A_RELEASE = [

@@ -504,6 +504,32 @@ def test_time_without_a_leader_does_not_count_against_seats_that_are_ahead(world
     assert joining.behind_at == later
 
 
+def test_the_rows_of_all_seats_are_kept_if_all_are_ahead(world):
+    refuse_rows(world)
+    new = join(world, 4)
+    host = world.nodes[new].host
+    receiver, now = host._parts.ledger_receiver, host._core.now()
+    joining = receiver._shards[0]
+    joining.ledgers = {seat: _SeatLedger(seat, 10, Pairs(b""), now) for seat in (1, 2, 3)}
+    receiver._drop_unreachable(0, joining, 9, now + 2 * LEDGER_ANSWER_NS)
+    assert set(joining.ledgers) == {1, 2, 3}
+
+
+def test_a_lost_request_is_repeated_long_before_its_deadline(world):
+    carry, lost = world.carry, set()
+
+    def lose_each_first_request(a, b, frame):
+        if b not in lost and any(isinstance(x, LedgerRequest) for x in decode_frame(frame).items):
+            lost.add(b)
+            return True
+        return carry(a, b, frame)
+
+    world.carry = lose_each_first_request
+    new = join(world, 4)
+    world.until(lambda: groups(world, new)[0].ledger_complete, LEDGER_ANSWER_NS / 2e9)
+    assert len(lost) >= 3
+
+
 def test_shards_that_catch_up_later_do_not_displace_those_that_have_files(monkeypatch):
     """A seat keeps only four files for a node, so the displaced ones would block all others."""
     late, follows = set(range(LEDGER_SHARDS_AT_ONCE)), LedgerReceiver._follows
