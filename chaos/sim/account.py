@@ -21,7 +21,7 @@ from quorumvault_engines._engines import (
     ed25519_sign,
     opaque_derive_key_pair,
 )
-from quorumvault_engines.api import Element, Ke1
+from quorumvault_engines.api import Element, Ke1, ProofKey, RegistrationStartBody
 from quorumvault_engines.identifiers import (
     PROOF_BOX_BYTES,
     activation_message,
@@ -49,6 +49,12 @@ def element(*name: object) -> Element:
 def ke1(*name: object) -> Ke1:
     """The first message of a login."""
     return Ke1(element("blinded", *name) + digest("nonce", *name) + element("key share", *name))
+
+
+def start_body(*name: object) -> RegistrationStartBody:
+    """The first message of a registration, whose proof key has the seed `digest("proof", …)`."""
+    proof_key = ProofKey(ed25519_public_key(digest("proof", *name)))
+    return RegistrationStartBody(element("request", *name), proof_key)
 
 
 def contents(*name: object) -> SealedContents:

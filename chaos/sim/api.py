@@ -185,6 +185,7 @@ class NodeApi:
             self._send,
             api.metrics,
             self._route,
+            host.link_version,
         )
         self.context = CallContext(
             cluster=api.cluster,

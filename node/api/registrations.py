@@ -28,6 +28,7 @@ from cluster.types import EPOCH_SPAN
 from hsm.errors import HsmError
 from hsm.sealing import SealedContents
 from node.api import records, sign_in
+from node.api.first_era import EraCheck
 from node.api.replica import require_applied, require_known
 from node.evaluation.combine import ShareCollection, TooFewError, too_few
 from node.evaluation.messages import RegistrationAsk, RegistrationShare, Share
@@ -52,6 +53,9 @@ from quorumvault_engines.api import (
 )
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cluster.api import ShareServer
     from node.api.context import CallContext
     from node.api.tokens import Caller
     from quorumvault_engines.api import ActivationBody, RegistrationBody, RegistrationStartBody
@@ -100,18 +104,18 @@ def _signed(context: CallContext, own: RegistrationShare) -> SignedShare:
 async def _shares_in_current_era(
     context: CallContext, record_id: bytes, body: RegistrationStartBody
 ) -> tuple[int, dict[int, RegistrationShare]]:
-    """Ask for shares in the applied era during the Barrier, and again if that shows a later era."""
-    applied, _ = context.replica.view(record_id)
-    collection = _ask_shares(context, record_id, applied.era, body)
+    """Ask for shares in the applied era while that is checked, and again if it is outdated."""
+    servers = context.share_servers(record_id)
+    check = EraCheck(context, record_id, servers)
+    collection = _ask_shares(context, record_id, check.applied, body, servers, check)
     try:
-        record, _ = await context.replica.linearizable(record_id)
-        if record.era != applied.era:
+        era = await check.current()
+        if era != check.applied:
             collection.close()
-            collection = _ask_shares(context, record_id, record.era, body)
+            servers = context.share_servers(record_id)
+            collection = _ask_shares(context, record_id, era, body, servers, check)
         shares = (await collection.shares()).items()
-        return record.era, {
-            seat: each for seat, each in shares if isinstance(each, RegistrationShare)
-        }
+        return era, {seat: each for seat, each in shares if isinstance(each, RegistrationShare)}
     except TooFewError as error:
         raise too_few(error, charged=Charged.NO) from None
     finally:
@@ -119,7 +123,12 @@ async def _shares_in_current_era(
 
 
 def _ask_shares(
-    context: CallContext, record_id: bytes, era: int, body: RegistrationStartBody
+    context: CallContext,
+    record_id: bytes,
+    era: int,
+    body: RegistrationStartBody,
+    servers: Sequence[ShareServer],
+    check: EraCheck,
 ) -> ShareCollection:
     """Begin to collect the verified shares of all reachable nodes."""
     cluster = context.cluster
@@ -143,7 +152,7 @@ def _ask_shares(
 
     collection = ShareCollection(
         context.exchange,
-        context.share_servers(record_id),
+        servers,
         context.node_id,
         lambda number: RegistrationAsk(
             number, record_id, era, body.request, body.proof_key, registration_id
@@ -152,6 +161,7 @@ def _ask_shares(
         thorough=True,
         hedge=context.hedge,
         metrics=context.metrics,
+        on_answer=check.take,
     )
     collection.begin()
     collection.expect(None, counts)

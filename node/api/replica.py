@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from cluster.host.host import Host
     from cluster.membership.cluster_file import ClusterFile
     from cluster.state_machine.record import Record
+    from cluster.types import NodeId
     from node.api.tokens import Caller
 
 PROPOSE_S: Final = 8.0
@@ -84,6 +85,10 @@ class Replica:
         """
         record, index = self._host.view(RecordId(record_id))
         return record or self._absent, index
+
+    def vouch(self, record_id: bytes) -> tuple[NodeId, ...] | None:
+        """See `Host.vouch`."""
+        return self._host.vouch(RecordId(record_id))
 
     def may_be_late(self, record_id: bytes, attempt_id: bytes, sent_after_ns: int) -> bool:
         """Whether the request may have been sent in an era that counted the attempt and ended."""

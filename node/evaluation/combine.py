@@ -97,6 +97,7 @@ class ShareCollection:
         thorough: ask all nodes, and wait a little for a fourth and fifth share.
         hedge: when to ask further peers.
         metrics: counts hedges.
+        on_answer: is shown every answer.
 
     Call `begin`; then `expect`, once it is known which shares count; then await `shares`. Always
     call `close` at the end.
@@ -114,6 +115,7 @@ class ShareCollection:
         thorough: bool,
         hedge: Hedge,
         metrics: Metrics,
+        on_answer: Callable[[NodeId, Answer], None] = lambda _node, _answer: None,
     ) -> None:
         self._exchange = exchange
         self._own = own
@@ -122,6 +124,7 @@ class ShareCollection:
         self._thorough = thorough
         self._hedge = hedge
         self._metrics = metrics
+        self._on_answer = on_answer
         self._loop = asyncio.get_running_loop()
         self._seat_of = {server.node_id: int(server.seat) for server in servers}
         self._peers = [server.node_id for server in servers if server.node_id != own]
@@ -197,6 +200,7 @@ class ShareCollection:
         if self._closed:
             return
         _, asked_at = self._open.pop(node)
+        self._on_answer(node, answer)
         if self._counts is None:
             self._answers.append((node, answer))
             if isinstance(answer, Declined) and answer.reason is not Reason.LATER_ERA:

@@ -1,6 +1,6 @@
 """The messages between nodes about shares; one frame on the service channel carries several.
 
-There are three requests and three answers, with exact field lengths. A frame that does not decode
+There are three requests and four answers, with exact field lengths. A frame that does not decode
 comes from a broken or hostile peer and is dropped. A request never has an attempt id: the share
 server computes it from the KE1 that it evaluates. `ask` is a number that the requesting node chose.
 """
@@ -75,6 +75,13 @@ class RegistrationShare(
     proof: Sig64
 
 
+class VouchedShare(RegistrationShare, frozen=True, tag="vouched-share"):
+    """The share of a node that vouches for the record's first era (I7); from link 5 on."""
+
+    voters: tuple[int, ...]
+    """The voters of the record's shard as the node has applied them, ascending."""
+
+
 class Declined(Struct, frozen=True, array_like=True, tag="declined", forbid_unknown_fields=True):
     """No share; `era` is the record's if the reason is `later-era`, else 0."""
 
@@ -86,7 +93,7 @@ class Declined(Struct, frozen=True, array_like=True, tag="declined", forbid_unkn
 Ask = AttemptAsk | RegistrationAsk
 Share = AttemptShare | RegistrationShare
 Answer = AttemptShare | RegistrationShare | Declined
-Message = AttemptAsk | RegistrationAsk | CancelAsk | AttemptShare | RegistrationShare | Declined
+Message = Ask | CancelAsk | Answer | VouchedShare
 
 
 class ShareFrame(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
@@ -97,6 +104,13 @@ class ShareFrame(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fie
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = Decoder(ShareFrame)
+
+
+def for_link_4(message: Message) -> Message:
+    """The message without what a node of 0.9.0 could not decode."""
+    if isinstance(message, VouchedShare):
+        return RegistrationShare(*msgspec.structs.astuple(message)[:-1])
+    return message
 
 
 def encode_frame(messages: list[Message]) -> bytes:

@@ -34,6 +34,7 @@ from node.evaluation.messages import (
     Declined,
     RegistrationAsk,
     RegistrationShare,
+    VouchedShare,
 )
 from node.evaluation.recent_shares import RecentShares
 from node.refusals import Reason
@@ -205,7 +206,10 @@ class ShareService:
             element=share,
         )
         self._metrics.share("registration", "given")
-        return RegistrationShare(ask.ask, computed, ask.era, share, point, proof)
+        fields = ask.ask, computed, ask.era, share, point, proof
+        # The share may be an earlier result, but a vouch must be newer than the request (I7).
+        voters = self._host.vouch(RecordId(ask.record_id))
+        return RegistrationShare(*fields) if voters is None else VouchedShare(*fields, voters)
 
     async def _once(
         self, ask: Ask, name: bytes, compute: Callable[[], Coroutine[Any, Any, T]]

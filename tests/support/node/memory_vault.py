@@ -35,6 +35,7 @@ from cluster.api import (
 )
 from cluster.host.late_copies import LateCopies
 from cluster.host.status import GroupReport, HostStatus, PeerReport
+from cluster.levels import LINK_5
 from cluster.membership.cluster_file import ClusterFile, NodeEntry
 from cluster.state_machine import ledger
 from cluster.state_machine.commands import Barrier, BarrierOutcome, unwrapped
@@ -217,6 +218,12 @@ class MemoryHost:
 
     def view(self, record_id):
         return self.records.get(record_id), self.applied
+
+    def vouch(self, _record_id):
+        return None  # the shared log commits an entry before any host has it
+
+    def link_version(self, _peer):
+        return LINK_5
 
     def may_be_late(self, record_id, attempt_id, sent_after_ns):
         return self.late_copies.suspects(shard_of(record_id, SHARDS), attempt_id, sent_after_ns)

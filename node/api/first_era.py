@@ -1,0 +1,86 @@
+"""Finds the current era for a registration's start, if possible without a log entry (I7).
+
+Three voters store an entry before it is committed. So if four vouch that they know of no end of the
+account's first era, that era had not ended when the start began, even if one of them lies. They
+must all name the voters that this node knows, because replaced nodes hear of no later entry. In any
+other case a Barrier decides. The argument is in state-machine.md, A start without a Barrier.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from node.evaluation.combine import PATIENCE_S
+from node.evaluation.messages import VouchedShare
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from cluster.api import ShareServer
+    from cluster.types import NodeId
+    from node.api.context import CallContext
+    from node.evaluation.messages import Answer
+
+MAX_BARRIER_DELAY_S: Final = PATIENCE_S / 2
+"""A start waits PATIENCE_S for the share of a silent node anyway. A Barrier that is proposed after
+half of that time is usually applied before the end."""
+
+
+class EraCheck:
+    """The era of one start. Make it before the shares are asked for, and show it every answer.
+
+    Attributes:
+        applied: the era in this node's own copy, which may be behind.
+
+    """
+
+    def __init__(
+        self, context: CallContext, record_id: bytes, servers: Sequence[ShareServer]
+    ) -> None:
+        self._replica, self._record_id = context.replica, record_id
+        self.applied = context.replica.view(record_id)[0].era
+        self._voters = context.replica.vouch(record_id)
+        self._needed = context.cluster.threshold + 1
+        able = [each for each in servers if context.exchange.carries_vouches(each.node_id)]
+        self._hoped_for = {each.node_id for each in able if self._voters is not None}
+        """The nodes that have vouched, or still may."""
+        self._vouchers: set[NodeId] = set()
+        loop = asyncio.get_running_loop()
+        self._vouched: asyncio.Future[None] = loop.create_future()
+        self._hopeless: asyncio.Future[None] = loop.create_future()
+        self._delay_s = 0.0
+        """How long the Barrier is held back, which is longer than the vouches usually take."""
+        if len(self._hoped_for) >= self._needed:
+            round_trip_s = sorted(each.rtt_ms for each in able)[self._needed - 1] / 1000
+            self._delay_s = min(MAX_BARRIER_DELAY_S, round_trip_s + context.hedge.after_s)
+
+    def take(self, node: NodeId, answer: Answer) -> None:
+        """Count a node's answer to the request for its share."""
+        if isinstance(answer, VouchedShare) and answer.voters == self._voters:
+            self._vouchers.add(node)
+        else:
+            self._hoped_for.discard(node)
+        if len(self._vouchers) >= self._needed and not self._vouched.done():
+            self._vouched.set_result(None)
+        if len(self._hoped_for) < self._needed and not self._hopeless.done():
+            self._hopeless.set_result(None)
+
+    async def current(self) -> int:
+        """An era that the record had at some moment since this object was made.
+
+        Raises:
+            Problem: as `Replica.applied`.
+
+        """
+        if self._delay_s:
+            ends = self._vouched, self._hopeless
+            await asyncio.wait(ends, timeout=self._delay_s, return_when=asyncio.FIRST_COMPLETED)
+        if self._vouched.done():
+            return self.applied
+        barrier = asyncio.create_task(self._replica.linearizable(self._record_id))
+        try:
+            await asyncio.wait([self._vouched, barrier], return_when=asyncio.FIRST_COMPLETED)
+            return self.applied if self._vouched.done() else barrier.result()[0].era
+        finally:
+            barrier.cancel()
