@@ -9,7 +9,7 @@ same run. From the inside out:
 - the nodes' client API: `api` runs the product's request code (`node.api`, `node.evaluation`) on
   `event_loop`, with the keys of `device`.
 - a run: `plan` (faults and client operations, drawn from a seed), `inject` with `link_faults` and
-  `old_disk` (the faults), `clients`, `lying_peer`, `run`, `trace`, `shrink`
+  `old_disk` (the faults), `clients`, `newcomers`, `lying_peer`, `run`, `trace`, `shrink`
   (the shortest plan that still fails).
 - a vault that is lost: `backups` (the backup service), `restore` (the restored vault's state).
 - the checks: `invariants` (every node, after every event), `reference` (the one agreed log),

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from chaos.history import Event, Op, OperationHistory, Phase, Reply, wrapped_name
-from chaos.sim.account import contents, digest, element, ke1
+from chaos.sim.account import contents, digest, ke1, start_body
 from chaos.sim.api import caller_of, received
 from chaos.sim.clock import SimClock
 from chaos.sim.event_loop import SimLoop
@@ -30,7 +30,7 @@ from node.api import proofs, records, registrations
 from node.api.attempts import Attempt
 from node.config.tenants import SignInLimits
 from quorumvault_engines import api as messages
-from quorumvault_engines._engines import ed25519_public_key, ed25519_sign
+from quorumvault_engines._engines import ed25519_sign
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from quorumvault_engines.identifiers import (
     activation_message,
@@ -136,9 +136,9 @@ class Clients:
         self.injector, self.trace = injector, trace
         self.loop = SimLoop(world.at, SimClock(world))  # type: ignore[abstract]
         self.history = OperationHistory()
-        self.accounts = [
-            self._account(number, world.shards) for number in range(plan.settings.accounts)
-        ]
+        self.accounts = [self.new_account(number) for number in range(plan.settings.accounts)]
+        self.newcomers: list[ClientAccount] = []
+        """The accounts of `chaos.sim.newcomers`."""
         self.proof_seeds: dict[RegistrationId, bytes] = {}
         self.outcomes: dict[str, int] = {}
         """The number of answers for each operation, phase and code."""
@@ -146,8 +146,9 @@ class Clients:
         """The number of jobs that are queued or running."""
         self.by_number: dict[int, SimClient] = {}
 
-    def _account(self, number: int, shards: int) -> ClientAccount:
-        base = digest("account", self.plan.seed, number)
+    def new_account(self, number: int) -> ClientAccount:
+        """The account with this number, before its first request."""
+        base, shards = digest("account", self.plan.seed, number), self.world.shards
         head = int.from_bytes(base[:8], "big") // shards * shards + number % shards
         return ClientAccount(
             f"user {number}", RecordId((head % 2**64).to_bytes(8, "big") + base[8:])
@@ -334,10 +335,7 @@ class SimClient:
     async def enrol(self, job: Job) -> None:
         """Register a new key for the account, and activate it."""
         account, name = self._account(job), (self._clients.plan.seed, job.account, job.number)
-        proof_seed = digest("proof", *name)
-        start = messages.RegistrationStartBody(
-            element("request", *name), messages.ProofKey(ed25519_public_key(proof_seed))
-        )
+        proof_seed, start = digest("proof", *name), start_body(*name)
         ask = Ask("register", account, registrations.start, (start,))
         reply = await self._until_answered(job, ask)
         if not reply.ok:

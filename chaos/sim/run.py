@@ -24,6 +24,7 @@ from chaos.sim.clients import Clients
 from chaos.sim.inject import Injector
 from chaos.sim.invariants import Invariants
 from chaos.sim.lying_peer import LyingPeer
+from chaos.sim.newcomers import maybe_arrive
 from chaos.sim.plan import NODES, Disaster, Plan, Settings, draw
 from chaos.sim.reference import Reference
 from chaos.sim.restore import Remains, load_founders
@@ -312,6 +313,7 @@ class _Life:
         """Schedule the jobs and faults up to the next disaster. Return the time of the last one."""
         end = math.inf if self._disaster is None else self._disaster.at_ms
         calls = [(job.at_ms, partial(self._clients.begin, job)) for job in self._plan.jobs]
+        calls += [(job.at_ms, partial(maybe_arrive, self._clients, job)) for job in self._plan.jobs]
         calls += [(job.at_ms, partial(self._users.begin, job)) for job in self._plan.calls]
         for place, planned in enumerate(self._plan.faults):
             calls.append((planned.at_ms, partial(self._injector.apply, planned.fault, place)))
@@ -434,14 +436,16 @@ class _Life:
 
     def _judge_trails(self) -> None:
         self._world.run(0.5)  # wait until everything that was applied is durable
-        records = {who.name: who.record_id for who in self._clients.accounts}
+        everybody = self._clients.accounts + self._clients.newcomers
+        records = {who.name: who.record_id for who in everybody}
         for finding in check_trails(self._world, self._clients.history.events, records):
             self._report_violation(f"{finding.check}: {finding}")
 
     def _judge(self, final: FinalState) -> None:
         clients, inherited, restored = self._clients, self._inherited, {}
         if inherited is not None:
-            restored = {who.name: inherited.expected(who.record_id) for who in clients.accounts}
+            everybody = clients.accounts + clients.newcomers
+            restored = {who.name: inherited.expected(who.record_id) for who in everybody}
             self._replay_old_lives()
             for error in inherited.ledger_errors(self._world):
                 self._report_violation(error)
