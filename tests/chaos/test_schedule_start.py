@@ -165,6 +165,7 @@ def test_a_first_start_at_any_node_writes_nothing_to_the_log(vault, world):
     assert (vault.barriers(), vault.group(3).last_index) == (0, last)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [kill, run_0_9_0, silence, slow_down, pull_hsm])
 @pytest.mark.parametrize(("nodes", "barriers"), [((5,), 0), ((4, 5), 1)])
 def test_a_start_needs_a_barrier_if_two_nodes_do_not_vouch(vault, fault, nodes, barriers):
@@ -187,6 +188,7 @@ def test_the_barrier_is_proposed_at_once_if_four_vouches_cannot_be_expected(vaul
     assert vault.barriers() == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [silence, slow_down])
 @pytest.mark.parametrize("delay_ms", [LAN, WAN])
 def test_two_silent_or_slow_nodes_delay_a_start_no_more_than_with_a_barrier(vault, fault, delay_ms):
