@@ -21,7 +21,7 @@ from cluster.workers import WorkerSlot
 from node.audit import checkpoints
 from node.audit.acts import new_certificate
 from node.audit.database import Database, TrailError
-from node.audit.lines import MAX_TEXT, RELEASED, Line, lines_of
+from node.audit.lines import MAX_TEXT, Line, lines_of
 from node.logs import Throttle
 from node.monitoring.untrusted import cut
 
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 FLUSH_S: Final = 0.25
 IDLE_S: Final = 1.0
-"""Replaces FLUSH_S while nothing but logins happens, so that many of them share one fsync."""
+"""Replaces FLUSH_S unless an operator acts or events pile up, so that events share an fsync."""
 EVENTS_PER_FLUSH: Final = 4096
 """Of all shards together. The event loop reads them, so this bounds its pause."""
 CHECKPOINT_S: Final = 60.0
@@ -164,10 +164,11 @@ class Recorder:
         events, epoch = [event for each in found for event in each.events], self._cluster.epoch
         through = {shard: index for each in found for shard, index in each.through.items()}
         if events or self._queued:
-            lines = [line for event, asker in events for line in lines_of(event, epoch, asker)]
-            if len(events) >= limit or any(line.kind != RELEASED for line in lines):
+            if len(events) >= limit:
                 self._busy.set()
-            await self._write(*lines)
+            await self._write(
+                *(x for event, asker in events for x in lines_of(event, epoch, asker))
+            )
         self._through = [through[shard] for shard in sorted(through)]
         self.trail.through = through
         if self._released != self.trail.head:

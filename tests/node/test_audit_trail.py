@@ -267,8 +267,10 @@ async def test_a_release_is_stored_where_0_9_0_decodes_and_deletes_it_but_never_
     assert (release[1].kind, release[1].is_release) == ("recovered", True)
 
 
-async def test_logins_do_not_hasten_the_next_flush_unless_they_pile_up(world, node, monkeypatch):
-    await node.lines()
+async def test_events_do_not_hasten_the_next_flush_unless_they_pile_up(world, node, monkeypatch):
+    node.recorder._busy.clear()
+    assert await node.kinds() == ["registered"]
+    assert not node.recorder._busy.is_set()
     for attempt, most, is_due in ((0, 4096, False), (1, world.shards, True)):
         monkeypatch.setattr("node.audit.recorder.EVENTS_PER_FLUSH", most)
         node.recorder._busy.clear()
