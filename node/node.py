@@ -266,7 +266,9 @@ class Node:
         yield Duty("clock-check", lambda: check.check_clock(overview.links))
         yield Duty("tenant-key-schedule", self._schedule_fetches)
         yield Duty("reload", self._reload, self._reload_requested.wait)
-        yield Duty("renewal", self._reloader.load_renewal, lambda: asyncio.sleep(RENEWAL_S))
+        yield Duty(
+            "renewal", self._reloader.load_renewal, lambda: asyncio.sleep(until_next(RENEWAL_S))
+        )
         if watchdog := systemd.watchdog():
             yield watchdog
 
