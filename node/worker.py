@@ -254,16 +254,13 @@ class Worker:
             self.links.report(),
             self.listeners.report(),
             self.parts.queue.report(),
+            counts(self.parts.metrics, status),
             tuple(self.supervisor.problems().items()),
         )
 
     def activity(self) -> Activity:
-        """Return the current totals and timings of this worker."""
-        return Activity(
-            counts(self.parts.metrics, self.runtime.host.status()),
-            self._timings.fsync_p99_ms(),
-            self._timings.loop_lag_ms(),
-        )
+        """Return the current timings of this worker."""
+        return Activity(self._timings.fsync_p99_ms(), self._timings.loop_lag_ms())
 
     def metrics(self) -> list[Metric]:
         """Return the metrics of this process."""

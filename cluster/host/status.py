@@ -63,6 +63,11 @@ class GroupReport(Struct, frozen=True):
     restored_bytes: int = 0
     """An upper bound on the size of the shard's snapshot or backup file, even after a restore."""
 
+    @property
+    def keys(self) -> int:
+        """The number of records that are active."""
+        return self.states.get(RecordState.ACTIVE, 0)
+
 
 class PeerReport(Struct, frozen=True):
     """One other node as this node sees it."""

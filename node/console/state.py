@@ -24,6 +24,7 @@ from node.monitoring.untrusted import Unintelligible, cut, decode
 from node.monitoring.verdict import (
     Alarm,
     BackupLine,
+    Capacity,
     NodeLine,
     NodeLocation,
     ShardLine,
@@ -86,6 +87,8 @@ class ClusterState(Struct, frozen=True):
     shards: list[ConsoleShard]
     alarms: list[Alarm]
     backup: BackupLine
+    keys: int | None
+    capacity: Capacity | None
 
 
 class ClusterSurvey:
@@ -206,4 +209,6 @@ def cluster_state(
         shards=[ConsoleShard(**vars(line), agree=line.state_hash) for line in found.shards],
         alarms=found.alarms,
         backup=found.backup,
+        keys=found.keys,
+        capacity=found.capacity,
     )

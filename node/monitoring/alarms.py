@@ -42,8 +42,6 @@ TICKET_DAYS: Final = 30
 PAGE_DAYS: Final = 7
 LATE_SHARE: Final = 0.25
 """ACME clients renew a certificate when a third or half of its lifetime is left."""
-MAX_HOST_ALARMS: Final = 4
-"""Warnings shown for each node; the others are only counted."""
 MAX_LINE: Final = 200
 
 WITH_OWN_ALARM: Final = frozenset({"files", "hsm", "serving", "disk", "state-hash"})
@@ -315,22 +313,16 @@ def _of_node(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
 
 
 def _of_host(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
-    """The alarms that the node itself reports: duties, critical ones, and the last few others."""
-    others = []
+    """The alarms that the node itself reports."""
     for text in report.alarms:
         if text.startswith(duties.ALARM):
             yield Alarm("warning", f"{node.name}: {text}", "DutyFailing")
         elif runbook := critical_runbook(text):
             yield Alarm("critical", f"{node.name}: alarm: {text}", runbook)
         else:
-            others.append(text)
-    for text in others[-MAX_HOST_ALARMS:]:
-        is_reload = report.failed_reload and text.endswith(report.failed_reload)
-        runbook = "ConfigurationRefused" if is_reload else "NodeAlarm"
-        yield Alarm("warning", f"{node.name}: alarm: {text}", runbook)
-    if len(others) > MAX_HOST_ALARMS:
-        text = f"{node.name}: {len(others) - MAX_HOST_ALARMS} more alarms"
-        yield Alarm("warning", text, "NodeAlarm")
+            is_reload = report.failed_reload and text.endswith(report.failed_reload)
+            runbook = "ConfigurationRefused" if is_reload else "NodeAlarm"
+            yield Alarm("warning", f"{node.name}: alarm: {text}", runbook)
 
 
 def _of_performance(

@@ -150,12 +150,16 @@ def _serving(inputs: HealthInputs) -> str:
 
 
 class Health:
-    """The checks of one node; a result is reused for MAX_AGE_S."""
+    """The checks of one node; a result is reused for MAX_AGE_S. `observe` gets each new one."""
 
     def __init__(
-        self, read: Callable[[], HealthInputs], clock: Callable[[], float] = time.monotonic
+        self,
+        read: Callable[[], HealthInputs],
+        clock: Callable[[], float] = time.monotonic,
+        observe: Callable[[tuple[HealthCheck, ...]], None] = lambda _: None,
     ) -> None:
         self._read = read
+        self._observe = observe
         self._clock = clock
         self._last_led: dict[int, tuple[int, float]] = {}
         """By shard: its last known leader, and when that was seen."""
@@ -188,6 +192,7 @@ class Health:
         inputs = replace(inputs, electing=electing, stalled=stalled)
         self._result = inputs, checks(inputs)
         self._read_at = now
+        self._observe(self._result[1])
         return self._result
 
     def _is_stalled(self, group: GroupReport, now: float) -> bool:

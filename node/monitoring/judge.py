@@ -20,7 +20,15 @@ from msgspec.structs import replace
 from node.monitoring.alarms import alarms, shortage
 from node.monitoring.reachability import Reachability
 from node.monitoring.usable import Fitness
-from node.monitoring.verdict import LEADER, BackupLine, NodeLine, Overview, ShardLine, Silent
+from node.monitoring.verdict import (
+    LEADER,
+    BackupLine,
+    Capacity,
+    NodeLine,
+    Overview,
+    ShardLine,
+    Silent,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -52,6 +60,8 @@ def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | S
     verdict: Verdict = "degraded" if why else "healthy"
     if not any(line.served for line in shards):
         verdict = "no-quorum"
+    keys = [line.keys for line in shards if line.keys is not None]
+    limits = (each for report in reports.values() for each in report.capacity.items())
     return Overview(
         verdict=verdict,
         why=why,
@@ -60,6 +70,8 @@ def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | S
         shards=shards,
         alarms=sorted(found, key=lambda alarm: alarm.severity != "critical"),
         backup=backup,
+        keys=sum(keys) if shards and len(keys) == len(shards) else None,
+        capacity=max((Capacity(used, name) for name, used in limits), default=None),
     )
 
 
@@ -121,6 +133,14 @@ def _shard_line(
     threshold = links.members // 2 + 1  # cluster_file.THRESHOLD_OF_SEATS
     # A registration needs the client listeners of `threshold` share servers.
     usable = {each.seat for each in servers if Fitness.of(each).is_usable(takes_part=True)}
+    counted = [
+        (group.applied, group.keys)
+        for node, group in groups.items()
+        if group.keys is not None
+        and group.leader == leader
+        and not links.in_minority(node)
+        and all(each.ok for name, each in reports[node].checks.items() if name == "caught-up")
+    ]
     return ShardLine(
         shard=shard,
         leader=leader,
@@ -134,6 +154,7 @@ def _shard_line(
         ),
         tolerated=max(0, min(len(sound) - majority, len(usable) - threshold)),
         voters=list(seen.voters),
+        keys=max(counted)[1] if counted else None,
     )
 
 
@@ -185,6 +206,7 @@ def _node_line(
     if state == "ready" and answer.admission.short:
         label, detail = "overloaded", shortage(answer.admission.short)
     commits = {line.shard: line.commit for line in shards}
+    lag = sum(max(0, commits[each.shard] - each.applied) for each in answer.groups)
     failed = [name for name, check in answer.checks.items() if not check.ok]
     return NodeLine(
         node=place.node,
@@ -196,7 +218,7 @@ def _node_line(
         label=label,
         detail=detail,
         leads=leads,
-        lag=sum(max(0, commits[each.shard] - each.applied) for each in answer.groups),
+        lag=lag if all(line.leader is not None for line in shards) else None,
         heard_ms=heard_ms,
         hsm="working" if answer.hsm.healthy else "away",
         state_hash=answer.hash_agreement,

@@ -29,10 +29,9 @@ from node.problems import Charged, Code
 from node.refusals import SIGN_IN_REASONS, Reason
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
     from prometheus_client.core import Metric
-    from prometheus_client.samples import Sample
 
     from cluster.api import ProposalResult
     from cluster.host.status import HostStatus
@@ -71,6 +70,9 @@ class Metrics:
         disable_created_metrics()  # type: ignore[no-untyped-call]  # a second series per counter
         self._series = cache(lambda metric, *labels: metric.labels(*labels))
         """`labels` costs more than the counting."""
+        self._answered: dict[str, int] = {}
+        self._charged = 0
+        """Both are read every second, and `collect` costs more than counting twice."""
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
         PlatformCollector(registry=self.registry)
@@ -211,6 +213,7 @@ class Metrics:
     def request(self, route: str, code: str, seconds: float) -> None:
         """Count a finished request."""
         self._series(self._requests, route, code).inc()
+        self._answered[code] = self._answered.get(code, 0) + 1
         self._series(self._seconds, route).observe(seconds)
 
     def token(self, tenant: str, result: str) -> None:
@@ -224,6 +227,7 @@ class Metrics:
     def charge(self, outcome: ChargeOutcome, tenant: str, limit: int) -> None:
         """Count the outcome of a charge that this node proposed."""
         self._series(self._charges, str(outcome.status)).inc()
+        self._charged += 1
         if outcome.status is OutcomeStatus.NOT_REGISTERED:
             self._tenant_not_registered.labels(tenant).inc()
         # If a vault allows only one guess, every login uses the last one.
@@ -249,15 +253,11 @@ class Metrics:
 
     def answered(self) -> dict[str, int]:
         """Finished client requests by problem code, or "ok"."""
-        found: dict[str, int] = {}
-        for sample in _samples(self._requests):
-            code = sample.labels["code"]
-            found[code] = found.get(code, 0) + int(sample.value)
-        return found
+        return dict(self._answered)
 
     def charged(self) -> int:
         """Charges proposed here that have an outcome."""
-        return sum(int(sample.value) for sample in _samples(self._charges))
+        return self._charged
 
     def collect(self, function: Callable[[], Iterable[Metric]]) -> None:
         """Call `function` at each scrape, and add the metrics that it returns."""
@@ -273,8 +273,3 @@ def counts(metrics: Metrics, status: HostStatus) -> Counts:
         requests=sum(answered.values()),
         errors=sum(number for code, number in answered.items() if code in SERVER_ERRORS),
     )
-
-
-def _samples(counter: Counter) -> Iterator[Sample]:
-    for family in counter.collect():
-        yield from (sample for sample in family.samples if sample.name.endswith("_total"))

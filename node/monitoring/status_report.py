@@ -45,6 +45,8 @@ class GroupLine(Struct, frozen=True):
     ledger_complete: bool
     lags: dict[int, int]
     """Leader only: number of entries that each other node is behind."""
+    keys: int | None = None
+    """Records that are active."""
 
 
 class PeerLine(Struct, frozen=True):
@@ -191,6 +193,18 @@ class Counts(Struct, frozen=True):
     """Client requests answered with an HTTP status of 500 or more."""
 
 
+class Bucket(Struct):
+    """What was added to a node's `Counts` in one period (`node.monitoring.history`)."""
+
+    start: int
+    """Unix time."""
+    attempts: int = 0
+    lockouts: int = 0
+    errors: int = 0
+    unready_s: float | None = None
+    """For how long the node was not ready; None while it starts."""
+
+
 class NodeView(Struct, frozen=True):
     """GET /console/node.json: what one node reports of itself."""
 
@@ -198,3 +212,4 @@ class NodeView(Struct, frozen=True):
     counts: Counts
     name: str
     """The name of the cluster."""
+    history: tuple[Bucket, ...] = ()

@@ -57,6 +57,8 @@ class ShardLine:
     tolerated: int
     """How many more nodes may fail while `served` stays true and clients can register."""
     voters: list[int]
+    keys: int | None = field(default=None, kw_only=True)
+    """Its active records; None unless a node that is up to date counts them."""
 
 
 @dataclass(frozen=True)
@@ -77,7 +79,7 @@ class NodeLine:
     leads: int
     """Number of shards that this node leads."""
     lag: int | None
-    """Entries behind the leaders' commit, summed over the shards."""
+    """Entries behind the leaders' commit, summed over the shards; None if one has no leader."""
     heard_ms: float | None
     """Milliseconds since another node last received a frame from this one."""
     hsm: Literal["working", "away", "unknown"]
@@ -118,6 +120,14 @@ class BackupLine:
     """How long ago a backup vanished from the storage, if that was within the last day."""
 
 
+@dataclass(frozen=True, order=True)
+class Capacity:
+    """The fixed limit to which a node is closest (`node.monitoring.capacity`)."""
+
+    used: float
+    limit: str
+
+
 @dataclass(frozen=True)
 class Overview:
     """The whole cluster."""
@@ -131,6 +141,9 @@ class Overview:
     alarms: list[Alarm]
     """Critical ones first."""
     backup: BackupLine
+    keys: int | None = None
+    """The active records of all shards; None if those of one are not known."""
+    capacity: Capacity | None = None
 
     @property
     def unavailable(self) -> int:

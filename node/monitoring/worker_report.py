@@ -38,13 +38,13 @@ class WorkerState(NamedTuple):
     links: tuple[LinkReport, ...]
     listeners: tuple[ListenerReport, ...]
     admission: AdmissionReport
+    counts: Counts
     failing_duties: tuple[tuple[str, str], ...] = ()
     """The name and the problem of each duty that fails or hangs."""
 
 
 class Activity(NamedTuple):
-    """The totals and timings of one worker, which are fetched only for the status and console."""
+    """The timings of one worker, which are fetched only for the status and console."""
 
-    counts: Counts
     fsync_p99_ms: float | None
     loop_lag_ms: float

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -11,6 +12,7 @@ from prometheus_client import generate_latest
 from cluster.fatal import end_process
 from node.monitoring import collectors
 from node.monitoring.health import Health, HealthCheck
+from node.monitoring.history import History
 from node.monitoring.verdict import ranges
 from node.monitoring.worker_report import Activity
 from node.worker import Worker
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from cluster.transport.links import LinkReport
     from node.admission.report import AdmissionReport
     from node.monitoring.health import HealthInputs
+    from node.monitoring.status_report import Counts
     from node.monitoring.worker_report import ListenerReport, WorkerState
     from node.workers.group import WorkerGroup
 
@@ -44,11 +47,13 @@ class Overview:
         self._states = Poll(group, Worker.check, own)
         self._activity = Poll(group, Worker.activity, own)
         self._metrics = Poll(group, Worker.metrics, own)
-        self.health = Health(self._read)
+        self.health = Health(self._read, observe=self._remember)
+        self.history = History()
         self.links: tuple[LinkReport, ...] = ()
-        """`start` sets this attribute and the next three, and the health checks update them."""
+        """`start` sets this attribute and the next four, and the health checks update them."""
         self.listeners: tuple[ListenerReport, ...] = ()
         self.admission: AdmissionReport
+        self.counts: Counts
         self.failing_duties: dict[str, str] = {}
 
     async def start(self, closing: AsyncExitStack) -> None:
@@ -75,10 +80,9 @@ class Overview:
             await asyncio.gather(self._states.refresh(), self._activity.refresh())
 
     def activity(self) -> Activity:
-        """Return the totals of all workers, and the timings of the slowest one."""
+        """Return the timings of the slowest worker."""
         parts = self._activity.latest()
         return Activity(
-            merge.summed([each.counts for each in parts]),
             merge.longest(each.fsync_p99_ms for each in parts),
             max(each.loop_lag_ms for each in parts),
         )
@@ -105,7 +109,11 @@ class Overview:
         self.links = merge.links([each.links for each in states])
         self.listeners = merge.listeners([each.listeners for each in states])
         self.admission = merge.admission([each.admission for each in states])
+        self.counts = merge.summed([each.counts for each in states])
         self.failing_duties = dict(duty for each in states for duty in each.failing_duties)
+
+    def _remember(self, checks: Sequence[HealthCheck]) -> None:
+        self.history.add(time.time(), self.counts, is_ready=all(check.ok for check in checks))
 
     def _read(self) -> HealthInputs:
         states = self._states.latest()

@@ -95,9 +95,10 @@ class Reporter:
 
     async def view(self) -> NodeView:
         """The status and the counts, for the console."""
-        await self._overview.refresh()
-        activity = self._overview.activity()
-        return NodeView(self._report(activity), activity.counts, self._cluster_file.current.name)
+        overview, name = self._overview, self._cluster_file.current.name
+        await overview.refresh()
+        status = self._report(overview.activity())
+        return NodeView(status, overview.counts, name, tuple(overview.history.buckets))
 
     async def report(self) -> StatusReport:
         """The status of this node now."""

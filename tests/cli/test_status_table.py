@@ -34,6 +34,7 @@ from tests.support.node.five_reports import (
     failing,
     five,
     led_by,
+    with_groups,
     with_peers,
 )
 
@@ -182,6 +183,23 @@ def test_hashes_agree_only_where_they_were_compared(compared, text):
     ]
     told = status_table.shards_line(replace(found, shards=shards))
     assert told == f"shards: 3 of 3 have a leader; {text}"
+
+
+def test_keys_the_tightest_limit_and_every_warning_are_shown():
+    told = five()
+    assert status_table.service_lines(judge(PLACES, told))[:2] == [
+        "keys: unknown",
+        "capacity: unknown",
+    ]
+    told[1] = changed(with_groups(told[1], keys=500), capacity={"shard-bytes": 0.25})
+    told[2] = changed(told[2], capacity={"shard-bytes": 0.2, "store-map": 0.5}, loop_lag_ms=2000)
+    told = {node: changed(each, clock_s=1.0, backup_at_s=0) for node, each in told.items()}
+    assert status_table.service_lines(judge(PLACES, told)) == [
+        "warning: node 2 (amsterdam): its event loop was 2.0 s late",
+        "keys: 1,500",
+        "capacity: 50.0% of the limit store-map is used",
+        "backup: this vault has none",
+    ]
 
 
 def test_the_summary_of_shards_is_one_line():

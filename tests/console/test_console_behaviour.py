@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.console.console_page import probe
+from tests.support.console.console_page import DESKTOP, PHONE, probe
 
 if TYPE_CHECKING:
     from tests.support.console.console_page import ConsolePage
@@ -234,10 +234,11 @@ def test_events_can_be_paused_and_filtered(console: ConsolePage) -> None:
 def _healthy(state: dict[str, Any], turn: int) -> None:
     """A healthy cluster, with short numbers in one turn and long ones in the other."""
     state |= {"verdict": "healthy", "failures_tolerated": 2, "why": [], "alarms": []}
+    state["keys"] = 12_345_678 * turn
     for node in state["nodes"]:
         node |= {"state": "ready", "label": "ready", "detail": "", "ready": True}
         node |= {"leads": (0, 16)[turn], "lag": 4321 * turn, "heard_ms": (3.0, 98765.0)[turn]}
-        node["view"]["counts"]["attempts"] = 123456 * turn
+        node["view"]["history"][-1]["attempts"] = 123456 * turn
         status = node["view"]["status"]
         status |= {"ready": True, "fsync_p99_ms": FSYNC_MS[turn], "uptime_s": (3.0, 1e7)[turn]}
         status["space"]["disk_free"] = (9 << 20, 9 << 40)[turn]
@@ -282,6 +283,20 @@ def _worse(state: dict[str, Any]) -> None:
         nodes[node] |= {"label": label, "detail": detail, "ready": False}
     state["shards"][5]["leader"] = None
     state["shards"][6]["applied_min"] -= 6000
+
+
+def test_no_alarm_is_clipped(console: ConsolePage) -> None:
+    alarms = [{"severity": "warning", "text": f"alarm {n}", "runbook": ""} for n in range(30)]
+    console.change_answers(lambda state: state.update(alarms=alarms))
+    rows = console.page.locator("#alarms li")
+    expect(rows).to_have_count(len(alarms))
+    for size in (DESKTOP, PHONE):
+        console.page.set_viewport_size(size)
+        row, panel = (
+            rows.last.bounding_box(),
+            console.page.locator(".panel:has(#alarms)").bounding_box(),
+        )
+        assert row["y"] + row["height"] <= panel["y"] + panel["height"]
 
 
 def test_the_banner_says_that_the_vault_is_turning_calls_away(console: ConsolePage) -> None:

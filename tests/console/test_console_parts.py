@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from node.console import files
-from node.monitoring import alarms, events
+from node.monitoring import alarms, events, history
 from tests.support import ROOT
 from tests.support.console.console_page import ConsolePage, probe
 
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 FOLDER = ROOT / "node" / "console" / "static"
 
 
-def counted(console: ConsolePage, answers: list[tuple[float, dict[int, tuple[Any, ...]]]]) -> Any:
+def counted(console: ConsolePage, answers: list[tuple[float, dict[int, Any]]]) -> Any:
     return console.page.evaluate(probe("rates"), [f"{console.origin}/console/rates.js", answers])
 
 
-START = 1_000_000
+NOW = 1_000_000
 
 
 @pytest.fixture(scope="module")
@@ -37,48 +37,52 @@ def console(console_vault: Vault5, browser: Browser) -> Iterator[ConsolePage]:
         yield console
 
 
-def test_attempts_are_summed_over_the_nodes_and_a_lockout_is_counted_once(
-    console: ConsolePage,
-) -> None:
-    found = counted(
-        console,
-        [
-            (START, {1: (1, 500, 7), 2: (1, 90, 7)}),
-            (START + 2, {1: (1, 503, 8), 2: (1, 92, 8)}),
-            (START + 4, {1: (1, 504, 9), 2: (1, 92, 9)}),
-        ],
-    )
-    # Counts from before the page was opened are ignored. The node whose lockouts count is chosen at
-    # the first difference, so that difference is ignored too.
-    assert found == found | {"attempts": 6, "lockouts": 1, "unseen": 89}
+def told(*unready_s: float | None, now: int = NOW, run: int = 1, lockouts=(0, 0, 0)) -> list[Any]:
+    """A node's answer, with one attempt in each of its last buckets."""
+    buckets = [
+        {"start": now - 10 * age, "attempts": 1, "errors": 0, "unready_s": seconds}
+        | {"lockouts": lockouts[age]}
+        for age, seconds in enumerate(reversed(unready_s))
+    ]
+    return [run, now, buckets]
 
 
-def test_a_restarted_node_makes_no_spike_and_no_negative_number(console: ConsolePage) -> None:
-    found = counted(
-        console,
-        [
-            (START, {1: (1, 10_000, 50)}),
-            (START + 2, {1: (1, 10_004, 50)}),
-            (START + 4, {1: (None, 0, 0)}),
-            (START + 12, {1: (2, 3, 0)}),
-            (START + 14, {1: (2, 8, 0)}),
-        ],
-    )
-    assert found == found | {"attempts": 9, "lockouts": 0, "most": 5}
+WELL, OUT, OLD = told(0, 0, 0), told(0, 7, 0), told()
+HISTORIES = {
+    "five nodes": ([[WELL] * 5], {"attempts": 15, "outage": 0, "partial": 0}),
+    "an outage": ([[OUT] * 5], {"outage": 7}),
+    "one node is cut off": ([[OUT, *[WELL] * 4]], {"outage": 0}),
+    "three are dead": ([[OUT, OUT, *[None] * 3]], {"attempts": 6, "outage": 7, "partial": 3}),
+    "a node starts in an outage": ([[told(None, None, 0), *[OUT] * 4]], {"outage": 7}),
+    "a clock is wrong": ([[told(0, 7, 0, now=NOW + 60), *[OUT] * 4]], {"outage": 7, "partial": 0}),
+    "two old nodes": ([[OUT, OUT, OUT, OLD, OLD]], {"attempts": 9, "outage": 7, "partial": 3}),
+    "old nodes may have served": ([[told(7), *[OLD] * 4]], {"outage": None}),
+    "nothing is known": ([[OLD] * 5], {"attempts": None, "lockouts": None, "outage": None}),
+    "a node dies": ([[WELL] * 5, [None, *[WELL] * 4]], {"attempts": 15, "partial": 0}),
+    "a node restarts": ([[WELL] * 5, [told(None, run=2), *[WELL] * 4]], {"attempts": 16}),
+    "nodes apply a lock at different times": (
+        [[told(0, 0, 0, lockouts=(1, 0, 0)), told(0, 0, 0, lockouts=(0, 1, 0)), *[WELL] * 3]],
+        {"lockouts": 1},
+    ),
+}
 
 
-def test_counts_after_a_gap_are_spread_over_the_gap(console: ConsolePage) -> None:
-    found = counted(console, [(START, {1: (1, 0, 0)}), (START + 100, {1: (1, 1000, 0)})])
-    assert found["attempts"] == 1000
-    assert found["most"] == 100
+@pytest.mark.parametrize("case", HISTORIES)
+def test_the_histories_of_the_nodes_make_that_of_the_vault(console: ConsolePage, case: str) -> None:
+    answers, wanted = HISTORIES[case]
+    found = counted(console, [(NOW, dict(enumerate(nodes, 1))) for nodes in answers])
+    assert found == found | wanted
 
 
 def test_only_the_last_fifteen_minutes_are_kept(console: ConsolePage) -> None:
-    rounds = [(START + 450 * i, {1: (1, 45 * i, 0)}) for i in range(192)]
-    found = counted(console, rounds)
-    assert found["buckets"] <= 90
-    assert found["attempts"] == pytest.approx(90, abs=2)
-    assert found["unseen"] == 0
+    found = counted(console, [(at, {1: told(0, now=at)}) for at in range(NOW, NOW + 2000, 10)])
+    assert (found["kept"], found["attempts"]) == (90, 90)
+
+
+def test_the_page_has_the_buckets_of_the_nodes() -> None:
+    source = (FOLDER / "rates.js").read_text()
+    assert f"BUCKET_MS = {history.BUCKET_S * 1000:_};" in source
+    assert f"BUCKETS = {history.BUCKETS};" in source
 
 
 def test_the_page_keeps_500_events_and_starts_again_after_a_restart_of_the_node(

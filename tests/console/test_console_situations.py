@@ -23,6 +23,8 @@ pytestmark = pytest.mark.system
 
 CUT = 4
 DEAD = 3
+UNKNOWN = "\N{EN DASH}"
+SOME = re.compile("[1-9]")
 HALVES = 20
 """Half lines between five nodes."""
 HALVES_OF_ONE = 8
@@ -42,7 +44,9 @@ def test_the_console_shows_an_isolated_and_a_dead_data_center_and_their_return(
     expect(page.locator("#tile-served")).to_have_text("16 of 16")
     expect(page.locator("#alarms")).not_to_contain_text(BROKEN)
     expect(page.locator("#map .link-label-bad")).to_have_count(0)
-    expect(page.locator(".chart-total").first).not_to_have_text("0")
+    expect(page.locator(".chart-total").first).to_have_text(SOME)
+    expect(page.locator("#tile-keys")).to_have_text("1")
+    expect(page.locator("#tile-used")).to_have_text("0.0 %")
     assert console.picture("dark") != console.picture("light")
 
     console_vault.on_loop(console_vault.cluster.wan.isolate, CUT)
@@ -68,6 +72,7 @@ def test_the_console_shows_an_isolated_and_a_dead_data_center_and_their_return(
     reason = page.locator(f"#nodes tbody tr:nth-child({DEAD}) td small")
     expect(reason).to_contain_text("last answer")
     console.expect_no_shard_led_by(DEAD)
+    expect(page.locator("#tile-lag")).to_have_text(UNKNOWN)
     console.write_picture("dead")
 
     console_vault.restart(DEAD)
@@ -77,6 +82,26 @@ def test_the_console_shows_an_isolated_and_a_dead_data_center_and_their_return(
     expect(page.locator("#alarms")).not_to_contain_text(BROKEN)
     expect(page.locator("#events")).to_contain_text(f"node {DEAD}")
     assert page.evaluate("window.same") is True  # it was never reloaded
+
+
+@pytest.mark.gate
+def test_a_page_that_opens_during_an_outage_shows_it_and_the_time_before_it(
+    console_vault: Vault5, console: ConsolePage
+) -> None:
+    page = console.page
+    attempts, outage = page.locator(".chart-total").first, page.locator(".chart-total").last
+    expect(attempts).to_have_text(SOME)
+    console_vault.kill(3, 4, 5)
+    try:
+        expect(outage).to_have_text(SOME)
+        console.open()
+        assert SOME.search(attempts.text_content())
+        assert SOME.search(outage.text_content())
+        expect(page.locator("#word")).to_have_text("No quorum")
+        expect(page.locator("#tile-keys, #tile-lag")).to_have_text([UNKNOWN] * 2)
+    finally:
+        console_vault.restart(3, 4, 5)
+    console.expect_verdict("Healthy", "two more data centers may fail")
 
 
 @pytest.mark.gate

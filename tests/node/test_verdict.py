@@ -211,7 +211,7 @@ CASES = {
     ),
     "a node has many alarms": (
         more_alarms, "degraded", 2,
-        ["node 2 (amsterdam): alarm: alarm 6", "node 2 (amsterdam): 3 more alarms"],
+        [f"node 2 (amsterdam): alarm: alarm {n}" for n in range(7)],
     ),
     "hashes differ": (
         other_hash, "degraded", 1,
@@ -296,6 +296,39 @@ def test_lag_is_the_distance_to_the_leaders_commit():
     found = judge(f.PLACES, told)
     assert [line.lag for line in found.nodes] == [0, 0, 0, 30, 0]
     assert {line.applied_min for line in found.shards} == {90}
+
+
+def without_leaders(told):
+    told |= {n: f.with_groups(told[n], role="follower", leader=0) for n in told}
+
+
+def test_without_a_leader_no_lag_is_known():
+    without_leaders(told := f.five())
+    assert {line.lag for line in judge(f.PLACES, told).nodes} == {None}
+
+
+def fetching(told):
+    told[5] = f.failing(told[5], "caught-up", "fetching a snapshot")
+
+
+@pytest.mark.parametrize(
+    ("counting", "change", "keys"),
+    [
+        (f.DCS, lambda _: None, 6),
+        (f.DCS, one(5, lambda r: f.with_groups(r, applied=90, keys=9)), 6),
+        (f.DCS, lambda told: f.cut_off(told, 5), 6),
+        (f.DCS, without_leaders, None),
+        (f.DCS, lambda told: told.update(dict.fromkeys(told, Silent("refused"))), None),
+        ((), lambda _: None, None),  # version 0.9.0 does not count
+        ((5,), lambda _: None, 6),
+        ((5,), lambda told: f.cut_off(told, 5), None),
+        ((5,), fetching, None),
+    ],
+)
+def test_only_a_node_that_is_up_to_date_counts_the_keys(counting, change, keys):
+    told = {n: f.with_groups(r, keys=2) if n in counting else r for n, r in f.five().items()}
+    change(told)
+    assert judge(f.PLACES, told).keys == keys
 
 
 def test_hashes_at_different_indexes_are_not_compared():

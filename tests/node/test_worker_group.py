@@ -20,6 +20,7 @@ from cluster.transport.links import LinkReport
 from cluster.types import HostStopped
 from node.listeners import ListenerReport
 from node.monitoring.health import HealthInputs, checks
+from node.monitoring.status_report import Counts
 from node.monitoring.worker_report import Activity, WorkerState
 from node.refusals import BackupRefused
 from node.status.overview import HUNG_S, Overview
@@ -171,9 +172,10 @@ def test_no_default_hides_a_field_that_the_merge_forgets():
 
 async def test_the_metrics_have_the_current_lag_of_the_slowest_worker(vault, monkeypatch):
     parts = vault.nodes[1].assembly
-    state, lags = WorkerState(parts.check(), (), (), parts.queue.report()), [1.0, 2.0, 3.0]
+    state = WorkerState(parts.check(), (), (), parts.queue.report(), Counts(0, 0, 0, 0))
+    lags = [1.0, 2.0, 3.0]
     monkeypatch.setattr(Worker, "check", lambda _: state)
-    monkeypatch.setattr(Worker, "activity", lambda i: Activity(msgspec.Struct(), None, lags[i]))
+    monkeypatch.setattr(Worker, "activity", lambda i: Activity(None, lags[i]))
     monkeypatch.setattr(Worker, "metrics", lambda _: [])
 
     async def call(index, method):

@@ -11,7 +11,7 @@ import { Nodes } from "./nodes.js";
 import { Rates } from "./rates.js";
 import { Shards } from "./shards.js";
 import { Traffic } from "./traffic.js";
-import { ago, clock, counted, grouped, moment, named, plural, span } from "./words.js";
+import { ago, clipped, clock, counted, grouped, moment, named, plural, span } from "./words.js";
 
 const POLL_MS = 2000;
 const HIDDEN_POLL_MS = 10_000; // while the page is in the background
@@ -19,6 +19,7 @@ const ANSWER_MS = 5000; // the node waits up to 3.5 s for its peers
 const STALE_MS = 6000; // three polls without an answer
 const TICK_MS = 1000;
 const WHY_LINES = 5;
+const LIMIT_NAME = 14; // characters
 const LOCKOUTS = 20; // in 15 minutes; the lowest threshold of the alert LockoutSpike
 
 const SAFE = "Nothing is lost or miscounted.";
@@ -75,7 +76,7 @@ async function poll() {
 
 function show(state, now) {
   state.nodes.sort((a, b) => a.seat - b.seat || a.node - b.node);
-  rates.add(state, now);
+  rates.add(state);
   const asked = state.nodes.find((node) => node.node === state.asked_by);
   const name = asked === undefined ? `node ${state.asked_by}` : named(asked);
   setText(byId("cluster"), state.name);
@@ -83,25 +84,29 @@ function show(state, now) {
   setText(byId("events-of"), name);
   for (const each of ["map", "shards", "matrix"]) views[each].show(state);
   views.nodes.show(state, now);
-  views.traffic.show(rates, now);
+  views.traffic.show(rates);
   if (asked?.view) views.events.follow(asked.view.status.incarnation);
-  showAlarms(state.alarms, rates.total("lockouts", now));
+  showAlarms(state.alarms, rates.total("lockouts"));
   showTiles(state);
 }
 
 function showTiles(state) {
   const ready = state.nodes.filter((node) => node.ready).length;
   const served = state.shards.filter((shard) => shard.served).length;
-  const lags = state.nodes.map((node) => node.lag).filter((lag) => lag !== null);
+  const lags = state.nodes.map((node) => node.lag);
   setText(byId("tile-fail"), state.failures_tolerated);
   setText(byId("tile-ready"), `${ready} of ${state.nodes.length}`);
   setText(byId("tile-served"), `${served} of ${state.shards.length}`);
-  setText(byId("tile-lag"), lags.length ? grouped(Math.max(...lags)) : "–");
+  setText(byId("tile-lag"), grouped(lags.includes(null) ? null : Math.max(...lags)));
+  setText(byId("tile-keys"), grouped(state.keys ?? null));
+  const { capacity } = state;
+  setText(byId("tile-used"), capacity ? `${(capacity.used * 100).toFixed(1)} %` : "–");
+  setText(byId("tile-limit"), `Used of ${capacity ? clipped(capacity.limit, LIMIT_NAME) : "capacity"}`);
   const { age_s: age, state: backup } = state.backup ?? { age_s: null };
   setText(byId("tile-backup"), age !== null ? span(age) : backup === "missing" ? "none" : "–");
 }
 
-/** The node's alarms, and the one that needs this page's counts of the last 15 minutes. */
+/** The node's alarms, and the one that needs the counts of the last 15 minutes. */
 function showAlarms(alarms, lockouts) {
   const all = [...alarms];
   if (lockouts > LOCKOUTS) {

@@ -6,7 +6,7 @@
 import { svg, syncChildren, onResize, setText, setAttribute, setAttributes } from "./dom.js";
 import { setIcon, toneOf } from "./icons.js";
 import { links, linkState } from "./links.js";
-import { clipped, ms, named } from "./words.js";
+import { clipped, leadsOf, ms, named } from "./words.js";
 
 const WIDE = { tile: [164, 54], height: 400, least: 450 };
 const NARROW = { tile: [90, 44], height: 330, least: 0 };
@@ -155,5 +155,5 @@ function drawTile(tile, node, spot, shape) {
   setAttributes(badge, { class: `seat-${node.seat}`, cx: corner.x, cy: corner.y });
   setText(seat, node.node);
   setAttributes(seat, corner);
-  setText(title, `${named(node)}: ${label}${detail ? `, ${detail}` : ""}; leads ${leads}`);
+  setText(title, `${named(node)}: ${label}${detail ? `, ${detail}` : ""}; leads ${leadsOf(node)}`);
 }

@@ -3,7 +3,7 @@
 
 import { html, syncChildren, setText, setAttribute } from "./dom.js";
 import { setIcon, smallIcon, toneOf } from "./icons.js";
-import { ago, bytes, clock, grouped, moment, ms, span } from "./words.js";
+import { ago, bytes, clock, grouped, leadsOf, moment, ms, span } from "./words.js";
 
 const COLUMNS = ["Node", "State", "Leads", "Lag", "Fsync p99", "Heard", "HSM", "Disk free", "Certificate", "Up for"];
 const TEXT_COLUMNS = ["Node", "State", "HSM"];
@@ -40,8 +40,8 @@ export class Nodes {
     const since = silent ? `; last answer ${clock(last)} UTC, ${ago(now - last)}` : "";
     setText(state.querySelector("small"), node.detail + since);
     setAttribute(state, "title", silent ? moment(last, now) : null);
-    setText(leads.lastChild, node.leads);
-    setText(lag.lastChild, node.lag === null ? UNKNOWN : grouped(node.lag));
+    setText(leads.lastChild, leadsOf(node));
+    setText(lag.lastChild, grouped(node.lag));
     setAttribute(lag, "data-tone", node.lag > NORMAL_LAG ? "some" : null);
     const fsyncMs = status?.fsync_p99_ms ?? null;
     setText(fsync.lastChild, fsyncMs === null ? UNKNOWN : `${ms(fsyncMs)} ms`);

@@ -2,7 +2,7 @@
 // many shards it leads. Up to 64 shards fit; the table below has the details.
 
 import { html, syncChildren, setText, setAttribute, setAttributes } from "./dom.js";
-import { grouped } from "./words.js";
+import { grouped, leadsOf } from "./words.js";
 
 const MANY = 16; // more shards than this get narrower chips
 
@@ -39,18 +39,21 @@ export class Shards {
       setText(leader, shard.leader === null ? "none" : `node ${shard.leader}${node ? ` (${node.dc})` : ""}`);
       setText(term, grouped(shard.term));
       setText(commit, grouped(shard.commit));
-      setText(lag, grouped(Math.max(0, shard.commit - shard.applied_min)));
+      setText(lag, grouped(lagOf(shard)));
       setText(agree, shard.agree);
       setAttribute(row, "data-tone", shard.leader === null || shard.agree === "differs" ? "bad" : null);
     });
   }
 }
 
+/** Only a leader knows how much is committed. */
+const lagOf = (shard) => (shard.leader === null ? null : Math.max(0, shard.commit - shard.applied_min));
+
 const newChip = () => html("li", {}, html("span"), html("b"));
 
 function drawChip(chip, shard, nodesById) {
   const leader = nodesById.get(shard.leader);
-  const lag = Math.max(0, shard.commit - shard.applied_min);
+  const lag = lagOf(shard);
   setText(chip.children[0], shard.shard);
   setText(chip.children[1], shard.leader ?? "–");
   const where = leader === undefined ? "" : ` (${leader.dc})`;
@@ -58,7 +61,7 @@ function drawChip(chip, shard, nodesById) {
   const numbers = `term ${shard.term}, commit ${grouped(shard.commit)}`;
   setAttributes(chip, {
     class: shard.leader === null ? "chip chip-none" : `chip seat-${leader?.seat ?? 0}`,
-    title: `shard ${shard.shard}: ${who}, ${numbers}, the last node is ${grouped(lag)} behind`,
+    title: `shard ${shard.shard}: ${who}, ${numbers}${lag === null ? "" : `, lag ${grouped(lag)}`}`,
     "aria-label": `shard ${shard.shard}, ${who}`,
   });
 }
@@ -70,7 +73,7 @@ function drawBar(bar, node, most) {
   const [name, length, number] = bar.children;
   setText(name, node.node === 0 ? node.dc : `${node.node} ${node.dc}`);
   setAttributes(length, { max: most, value: node.leads, "aria-hidden": "true" });
-  setText(number, node.leads);
+  setText(number, leadsOf(node));
   setAttributes(bar, {
     class: node.node === 0 ? "bar-none" : `bar-seat-${node.seat}`,
     ...(node.node === 0 && node.leads === 0 ? { hidden: "" } : { hidden: null }),

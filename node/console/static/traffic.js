@@ -1,16 +1,17 @@
-// Attempts, lockouts and errors over the last 15 minutes: three small charts with a common time axis
-// and a scale each, and a table by minute.
+// The service in the last 15 minutes: small charts with a common time axis and a scale each, and a table
+// by minute. Times for which the counts of a node are missing are shaded.
 
 import { svg, html, syncChildren, onResize, setText, setAttribute, setAttributes } from "./dom.js";
-import { BUCKET_MS, BUCKETS, WINDOW_MS } from "./rates.js";
+import { BUCKET_MS, BUCKETS } from "./rates.js";
 import { clock, grouped } from "./words.js";
 
 const ROWS = [
   { kind: "attempts", name: "Attempts", tone: "plain" },
   { kind: "lockouts", name: "Lockouts", tone: "bad" },
   { kind: "errors", name: "Errors (5xx)", tone: "warn" },
+  { kind: "outage", name: "Outage, s", tone: "bad", scale: BUCKET_MS / 1000 },
 ];
-const LEFT = 150; // pixels for names, totals and peaks
+const LEFT = 190; // pixels for names, totals and peaks
 const NARROW_LEFT = 88; // …on a phone, without peaks
 const NARROW = 430;
 const HIGH = 40; // pixels of one chart
@@ -24,13 +25,13 @@ const PER_BUCKET = `in ${BUCKET_MS / 1000} s`;
 export class Traffic {
   constructor(box, table, since) {
     this.rates = null;
-    this.now = 0;
     this.width = 0;
     this.since = since;
     this.body = table.tBodies[0];
     this.details = table.closest("details");
     this.details.addEventListener("toggle", () => this.#table());
-    this.picture = svg("svg", { role: "img" }, svg("g", { class: "axis" }), ...ROWS.map(newChart));
+    this.picture = svg("svg", { role: "img" }, svg("path", { class: "partial" }), svg("g", { class: "axis" }));
+    this.picture.append(...ROWS.map(newChart));
     this.readout = html("p", { class: "readout", "aria-hidden": "true" });
     box.append(this.picture, this.readout);
     this.picture.addEventListener("pointermove", (event) => this.#point(event));
@@ -41,10 +42,12 @@ export class Traffic {
     });
   }
 
-  show(rates, now) {
+  show(rates) {
     this.rates = rates;
-    this.now = now;
-    setText(this.since, now - rates.since < WINDOW_MS ? `seen since ${clock(rates.since)} UTC` : "last 15 minutes");
+    const known = rates.known();
+    this.isPartial = known.slice(1).some(({ isPartial }) => isPartial); // nodes start one by one
+    const since = known.length % BUCKETS ? `since ${clock(known[0].at)} UTC` : "last 15 minutes";
+    setText(this.since, `${since}; shaded where counts are missing`);
     this.#draw();
     this.#table();
   }
@@ -54,18 +57,22 @@ export class Traffic {
     const left = this.#left();
     const wide = Math.max(60, this.width - left);
     const high = ROWS.length * (HIGH + GAP) + AXIS;
-    const totals = ROWS.map(({ kind }) => this.rates.total(kind, this.now));
-    const sums = ROWS.map(({ name }, i) => `${grouped(totals[i])} ${name.toLowerCase()}`);
+    const totals = ROWS.map(({ kind }) => atLeast(this.rates.total(kind), this.isPartial));
+    const sums = ROWS.map(({ name }, i) => `${totals[i]} ${name.toLowerCase()}`);
     setAttributes(this.picture, {
       width: this.width,
       height: high,
-      "aria-label": `In the last 15 minutes, as far as this page has seen: ${sums.join(", ")}.`,
+      "aria-label": `In the last 15 minutes: ${sums.join(", ")}.`,
     });
-    this.#axis(this.picture.firstElementChild, left, wide, high);
-    ROWS.forEach((row, place) => {
-      const chart = this.picture.children[place + 1];
-      const series = this.rates.series(row.kind, this.now);
-      drawChart(chart, series, { left, wide, top: place * (HIGH + GAP) }, totals[place]);
+    const [partial, axis, ...charts] = this.picture.children;
+    const { buckets } = this.rates;
+    const step = wide / BUCKETS;
+    const shade = (place) => `M${left + place * step} 0h${step}v${high - AXIS}h-${step}Z`;
+    setAttribute(partial, "d", buckets.map(({ isPartial }, place) => (isPartial ? shade(place) : "")).join(""));
+    this.#axis(axis, left, wide, high);
+    ROWS.forEach(({ kind, scale }, place) => {
+      const series = buckets.map((bucket) => bucket[kind]);
+      drawChart(charts[place], series, { left, wide, top: place * (HIGH + GAP), scale }, totals[place]);
     });
   }
 
@@ -94,23 +101,22 @@ export class Traffic {
       setText(this.readout, "");
       return;
     }
-    const from = (Math.floor(this.now / BUCKET_MS) - BUCKETS + 1 + place) * BUCKET_MS;
-    const values = ROWS.map(({ kind, name }) => {
-      const value = this.rates.series(kind, this.now)[place];
-      return `${value === null ? "–" : grouped(value)} ${name.toLowerCase()}`;
-    });
-    setText(this.readout, `${clock(from)} UTC, ${PER_BUCKET}: ${values.join(", ")}`);
+    const bucket = this.rates.buckets[place];
+    const values = ROWS.map(({ kind, name }) => `${atLeast(bucket[kind], bucket.isPartial)} ${name.toLowerCase()}`);
+    setText(this.readout, `${clock(bucket.at)} UTC, ${PER_BUCKET}: ${values.join(", ")}`);
   }
 
   #table() {
     if (this.rates === null || !this.details.open) return;
-    const minutes = this.rates.minutes(this.now);
-    syncChildren(this.body, minutes, (row) => row.minute, newMinute, (row, minute) => {
-      setText(row.cells[0], clock(minute.minute).slice(0, 5));
-      ROWS.forEach(({ kind }, place) => setText(row.cells[place + 1], grouped(minute[kind])));
+    const minutes = this.rates.minutes();
+    syncChildren(this.body, minutes, (row) => row.at, newMinute, (row, minute) => {
+      setText(row.cells[0], clock(minute.at).slice(0, 5));
+      ROWS.forEach(({ kind }, place) => setText(row.cells[place + 1], atLeast(minute[kind], minute.isPartial)));
     });
   }
 }
+
+const atLeast = (value, isPartial) => (isPartial && value !== null ? "≥ " : "") + grouped(value);
 
 const newMinute = () =>
   html("tr", {}, html("td"), ...ROWS.map(() => html("td", { class: "n" })));
@@ -129,13 +135,13 @@ const newChart = ({ name, tone }) =>
   );
 
 /** Bars, one per bucket: a gap of 1 px between them where there is room. */
-function drawChart(chart, series, { left, wide, top }, total) {
+function drawChart(chart, series, { left, wide, top, scale }, total) {
   const [base, bars, , all, peak] = chart.children;
   const most = Math.max(1, ...series.map((value) => value ?? 0));
   const step = wide / BUCKETS;
   const path = series.map((value, place) => {
     if (!value) return "";
-    const tall = Math.max(2, (value / most) * (HIGH - 4));
+    const tall = Math.max(2, (value / Math.max(most, scale ?? 0)) * (HIGH - 4));
     const from = (left + place * step).toFixed(1);
     const thick = Math.max(1, step - 1).toFixed(1);
     return `M${from} ${HIGH}h${thick}v-${tall.toFixed(1)}h-${thick}Z`;
@@ -143,6 +149,6 @@ function drawChart(chart, series, { left, wide, top }, total) {
   setAttribute(chart, "transform", `translate(0 ${top})`);
   setAttributes(base, { x1: left, x2: left + wide, y1: HIGH + 0.5, y2: HIGH + 0.5 });
   setAttribute(bars, "d", path.join(""));
-  setText(all, grouped(total));
-  setText(peak, total > 0 && left === LEFT ? `peak ${grouped(most)} ${PER_BUCKET}` : "");
+  setText(all, total);
+  setText(peak, series.some(Boolean) && left === LEFT ? `peak ${grouped(most)} ${PER_BUCKET}` : "");
 }

@@ -12,8 +12,8 @@ export function counted(number, one, many) {
 /** "1 entry", "6,200 entries". */
 export const plural = (number, one, many) => `${grouped(number)} ${number === 1 ? one : many}`;
 
-/** 6200 as "6,200". */
-export const grouped = (number) => Math.round(number).toLocaleString("en-US");
+/** 6200 as "6,200"; null, which is not known, as a dash. */
+export const grouped = (number) => number === null ? "–" : Math.round(number).toLocaleString("en-US");
 
 /** The text cut to `length` characters. */
 export const clipped = (text, length) =>
@@ -53,3 +53,6 @@ export const moment = (time, now) => `${new Date(time).toISOString()}, ${ago(Mat
 
 /** "node 3 (paris)". */
 export const named = (node) => `node ${node.node} (${node.dc})`;
+
+/** A node that does not answer may lead shards of which the others know nothing. */
+export const leadsOf = (node) => (node.reachable === false && node.leads === 0 ? "–" : node.leads);

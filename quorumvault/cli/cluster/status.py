@@ -151,7 +151,7 @@ def _render(seen: Snapshot, width: int, *, shards: bool) -> Group:
     lines += [Text(""), Text(status_table.level_line(seen.rows))]
     lines += map(Text, status_table.build_lines(seen.rows))
     lines += map(Text, status_table.restore_lines(seen.rows))
-    lines.append(Text(f"backup: {found.backup.text}"))
+    lines += map(Text, status_table.service_lines(found))
     lines.append(Text(f"not checked: {LOGINS}"))
     lines.append(Text(status_table.shards_line(found)))
     if shards:

@@ -65,7 +65,7 @@ def rows(overview: Overview, statuses: Mapping[int, StatusReport | Silent]) -> l
 def _row(line: NodeLine, status: StatusReport | Silent | None) -> Row:
     if status is None or isinstance(status, Silent):
         return Row(**vars(line))
-    rtts = [peer.rtt_ms for peer in status.peers if peer.rtt_ms is not None]
+    rtts = [peer.rtt_ms for peer in status.peers if peer.connected and peer.rtt_ms is not None]
     return Row(
         **vars(line),
         voter_in=sum(line.node in group.voters for group in status.groups),
@@ -105,7 +105,7 @@ COLUMNS: Final = (
     Column("node", 0, lambda row: str(row.node)),
     Column("DC", 0, lambda row: row.dc[:MAX_DC]),
     Column("state", 0, lambda row: row.label),
-    Column("leads", 1, lambda row: str(row.leads)),
+    Column("leads", 1, lambda row: str(row.leads) if row.reachable or row.leads else "-"),
     Column("lag", 2, lambda row: "-" if row.lag is None else str(row.lag)),
     Column("heard", 5, lambda row: duration(row.heard_ms)),
     Column("fsync", 6, lambda row: duration(row.fsync_p99_ms)),
@@ -147,6 +147,20 @@ def why(overview: Overview, width: int) -> list[str]:
 def wrapped(text: str, width: int) -> list[str]:
     """A paragraph in lines that fit the terminal. Paths stay whole."""
     return textwrap.wrap(text, max(width, 40), break_long_words=False, break_on_hyphens=False)
+
+
+def service_lines(overview: Overview) -> list[str]:
+    """The warnings that are not among the reasons, and what the vault holds."""
+    keys, full = overview.keys, overview.capacity
+    backup = f"backup: {overview.backup.text}"
+    shown = {backup, *overview.reasons}
+    return [
+        *(f"warning: {alarm.text}" for alarm in overview.alarms if alarm.text not in shown),
+        "keys: " + ("unknown" if keys is None else f"{keys:,}"),
+        "capacity: "
+        + (f"{full.used:.1%} of the limit {full.limit} is used" if full else "unknown"),
+        backup,
+    ]
 
 
 def shards_line(overview: Overview) -> str:

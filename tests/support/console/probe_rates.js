@@ -1,23 +1,14 @@
-// What rates.js counts in a series of answers: [[second, {node: [incarnation, attempts, lockouts]}]];
-// an incarnation of null: the node does not answer.
+// What rates.js makes of a series of answers: [[second, {node: [incarnation, clock, history] or null}]].
 async ([module, answers]) => {
   const { Rates } = await import(module);
   const rates = new Rates();
-  const node = ([number, [incarnation, attempts, lockouts]]) => ({
+  const node = ([number, told]) => ({
     node: Number(number),
-    view: incarnation === null ? null : {
-      counts: { attempts, lockouts, errors: 0, requests: 0 },
-      status: { incarnation, ready: true },
-    },
+    view: told && { status: { incarnation: told[0], clock_s: told[1] }, history: told[2] },
   });
-  for (const [at, nodes] of answers) rates.add({ nodes: Object.entries(nodes).map(node) }, at * 1000);
-  const now = answers.at(-1)[0] * 1000;
-  const series = rates.series("attempts", now);
-  return {
-    attempts: Math.round(rates.total("attempts", now)),
-    lockouts: rates.total("lockouts", now),
-    most: Math.round(Math.max(...series.filter((value) => value !== null))),
-    buckets: rates.buckets.size,
-    unseen: series.filter((value) => value === null).length,
-  };
+  for (const [at, nodes] of answers)
+    rates.add({ t: new Date(at * 1000).toISOString(), threshold: 3, nodes: Object.entries(nodes).map(node) });
+  const totals = ["attempts", "lockouts", "outage"].map((kind) => [kind, rates.total(kind)]);
+  const partial = rates.known().filter(({ isPartial }) => isPartial).length;
+  return { ...Object.fromEntries(totals), partial, kept: rates.seen.size };
 }
