@@ -47,6 +47,8 @@ _T = TypeVar("_T")
 
 HEALTH_EVERY_S: Final = 1.0
 """Shorter than the 2 s for which other nodes count this one as a share server (crypto.md, HSM)."""
+CHECKS_AT_ONCE: Final = 3
+"""Any check shows a lost token or session, so only the loss of a single key is noticed later."""
 HEALTH_SHARE: Final = 0.1
 """The part of a device's time that health checks may take."""
 REOPEN_FIRST_S: Final = 0.05
@@ -418,13 +420,13 @@ class Hsm:
     def _check_some(self, token: OpenToken, keys: SeatKeys) -> float:
         """Run health checks in turn, and return the pause before the next ones.
 
-        A fast device gets all checks every HEALTH_EVERY_S. A slow device gets only the next few,
-        so that no login waits for all of them, and a longer pause follows. A module that runs in
-        this process has no device to spare: if it seems slow, the machine is busy.
+        A slow device gets fewer at a time, so that no login waits for all of them, and a longer
+        pause follows. A module that runs in this process has no device to spare: if it seems slow,
+        the machine is busy.
         """
         checks = health_checks(token, keys, self._seat, self._stamp_label)
         begun, spent_s = time.monotonic(), 0.0
-        for _ in checks:
+        for _ in range(CHECKS_AT_ONCE):
             self._next_health_check = (self._next_health_check + 1) % len(checks)
             checks[self._next_health_check]()
             if not token.module.in_process:

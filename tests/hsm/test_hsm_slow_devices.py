@@ -100,6 +100,7 @@ def test_health_checks_take_a_tenth_of_the_time_and_reach_every_key(softhsm, mon
         assert spent_s <= 0.1001 + hmac_ms / 1000, "a login waits for at most one more call"
         assert pause_s == 1.0 or hmac_ms > 10
     assert set(checked) == set(range(10))
+    assert len(checked) == 30 or hmac_ms >= 50, "a fast device gets three checks at a time"
 
 
 def test_provision_says_how_many_logins_a_slow_device_serves(softhsm, blank, vendor):
