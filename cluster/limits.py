@@ -16,19 +16,19 @@ SECOND: Final = 1_000_000_000
 MIB: Final = 1 << 20
 
 # ---- Raft time, in ticks
-TICK_MS: Final = 50
-HEARTBEAT_TICKS: Final = 4
-ELECTION_TICKS: Final = 12
+TICK_MS: Final = 100
+HEARTBEAT_TICKS: Final = 2
+ELECTION_TICKS: Final = 6
 """Check-quorum period: a leader that does not hear a quorum for this long steps down."""
-MIN_ELECTION_TICKS: Final = 16
-ELECTION_GAP_TICKS: Final = 8
+MIN_ELECTION_TICKS: Final = 8
+ELECTION_GAP_TICKS: Final = 4
 """Gap between the timeouts of two seats: longer than a round trip of 400 ms, or votes would
 split.
 """
 ELECTION_SLOTS: Final = 5
 RELUCTANCE_TICKS: Final = ELECTION_GAP_TICKS * ELECTION_SLOTS
 """Added for reluctant nodes: they time out after all others."""
-MAX_ELECTION_TICKS: Final = 96
+MAX_ELECTION_TICKS: Final = 48
 """Leaves room for the slots of reluctant nodes."""
 MAX_STAMP_MS: Final = 2_000
 """The slowest HSM stamp with which elections are known to finish."""
@@ -40,13 +40,15 @@ USUAL_RTT_MS: Final = 400
 """The longest round trip for which the timeouts above were chosen."""
 NOTICED_DELAY_MS: Final = 150
 """The timeouts above allow for a write, or an addition to that round trip, that is shorter."""
+NEARLY_AS_FAST_NS: Final = 15 * MS
+"""A leader prefers a follower that needs an entry anyway, unless it is this much slower."""
 MAX_DELAY_MS: Final = 4_000
 """The longest write for which Raft waits. A command needs up to two before its deadline."""
 PATIENT_TICKS: Final = 20
 """While a shard with a leader waits for a slow quorum, only one of this many ticks counts."""
 CONTACT_NS: Final = ELECTION_TICKS * TICK_MS * MS
 """A leader whose write takes long must have sent a frame within this time, or nobody waits."""
-STALL_TICKS: Final = 14
+STALL_TICKS: Final = 7
 """A peer that is silent for this long, and then speaks again, lacks CPU time or loses packets."""
 LAGGING_DISK_MS: Final = 500
 """With such writes, a login takes seconds, and a leader is close to losing its shards."""
@@ -103,10 +105,11 @@ START_PATIENCE_NS: Final = 2 * SECOND
 up within a second."""
 
 # ---- durability
-LAZY_PUTS_NS: Final = 100 * MS
-"""How long a write may wait if no message depends on it, such as that of a commit index."""
+LAZY_PUTS_NS: Final = 400 * MS
+"""How long a write may wait if no message depends on it, such as that of a commit index. The
+peers' marks arrive within this time, and so are stored with the same write."""
 MARKS_NS: Final = 2 * SECOND
-"""How long a batch may wait if it contains only marks of peers, as in a quiet cluster."""
+"""A peer's marks are stored within this time of their arrival, even in a quiet cluster."""
 MARKS_AGAIN_NS: Final = 10 * SECOND
 """Interval at which a node resends all its marks, since a frame may be lost unnoticed."""
 STAMP_RETRY_NS: Final = SECOND
@@ -230,7 +233,7 @@ ALARM_EVENT_NS: Final = 2 * LEDGER_AGAIN_NS
 """How long the alarm of an event is shown. A failure that repeats is shown without a gap."""
 
 check(ELECTION_TICKS > HEARTBEAT_TICKS, "limits: a follower must outwait several heartbeats")
-check(MIN_ELECTION_TICKS >= ELECTION_TICKS, "limits: raft-rs demands min >= election_tick")
+check(MIN_ELECTION_TICKS > ELECTION_TICKS, "limits: slots are ordered when the lease has ended")
 check(
     MIN_ELECTION_TICKS + ELECTION_GAP_TICKS * (ELECTION_SLOTS - 1) + RELUCTANCE_TICKS + 1
     < MAX_ELECTION_TICKS,

@@ -70,7 +70,6 @@ class HostComponents:
         """
         core = self.core = _make_state(config, state, ports, call_soon)
         rules, shards = config.rules, config.worker.shards
-        seat = config.seats[config.node_id]
         self.nonce = nonce or ports.random.randbytes(NONCE_BYTES)
         """Random for each start: it tells apart two processes with the same incarnation."""
         self.memory = PeerMemory(core.peers, state.marks, shards)
@@ -81,7 +80,7 @@ class HostComponents:
         self.machine = _make_machine(core, rules, state)
         self.watchers = Watchers(call_soon)
         self.late_copies = LateCopies(core.now())
-        self.timeouts = ElectionTimeouts(core.raft, seat, shards, ports.random)
+        self.timeouts = ElectionTimeouts(core.raft, shards, ports.random)
         self.stamp_waits = StampWaits(core, self.memory)
         self.quorum_waits = QuorumWaits(core)
         self.durability = Durability(

@@ -6,7 +6,15 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from cluster.host.access import shard_access
-from cluster.limits import GRACE_STEP_NS, HEARD_NS, MAX_OPEN_EXPIRES, PROPOSER_DEADLINE_S, SECOND
+from cluster.limits import (
+    GRACE_STEP_NS,
+    HEARD_NS,
+    MAX_OPEN_EXPIRES,
+    MS,
+    PROPOSER_DEADLINE_S,
+    SECOND,
+    TICK_MS,
+)
 from cluster.raft.state import LEADER
 from cluster.state_machine.commands import Attributed, Expire
 from cluster.types import Access
@@ -30,7 +38,7 @@ class Expiry:
     def tick(self, now: int) -> None:
         """Count the time since the last step, unless this process was paused for it."""
         elapsed_ns = now - self._counted_at
-        if elapsed_ns < GRACE_STEP_NS:
+        if elapsed_ns <= GRACE_STEP_NS - TICK_MS * MS:  # so that no step is longer
             return
         self._counted_at = now
         for shard, periods in self._parts.machine.grace.items():

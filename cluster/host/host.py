@@ -45,6 +45,7 @@ from cluster.host.status import status
 from cluster.host.timers import HostTimers
 from cluster.limits import OVERLOAD_HOLD_NS, SECOND
 from cluster.membership.config import is_newer, membership_diff
+from cluster.raft.messages import is_routine
 from cluster.raft.state import Peer
 from cluster.raft.vouching import vouch
 from cluster.schema import META_IDENTITY, META_SHARDED_LEDGER, StoreIdentity, encode_row
@@ -104,7 +105,7 @@ class Host:
         self._stamped = False
         """The HSM has recorded this start. Until then, a copy of the disk from before the start
         would pass for the current one, so the node must not promise its peers anything."""
-        self._tick_due = False
+        self._tick_due = self._in_turn = False
 
     # ---- start
 
@@ -147,7 +148,7 @@ class Host:
             if ok and not (self._stamped or self._core.halted):
                 self._stamped = True
                 self._messaging.greet_all()
-                self._flush(marks=True)
+                self._flush()
 
         self._parts.durability.write_stamp(written)
 
@@ -157,7 +158,8 @@ class Host:
         """Queue a frame from a peer. Frames are dropped until the HSM has stamped this start."""
         if self._stamped and not self._core.stopped:
             self._messaging.enqueue(sender, payload)
-            self._core.ports.wake()
+            if not is_routine(payload):
+                self._core.ports.wake()
 
     def on_link_up(self, peer: NodeId) -> None:
         """Frames to `peer` can be sent."""
@@ -178,7 +180,7 @@ class Host:
         self._core.ports.wake()
 
     def on_tick(self) -> None:
-        """Advance the timers in the next turn; call it every 50 ms."""
+        """Advance the timers in the next turn; call it every 100 ms."""
         self._tick_due = True
         self._core.ports.wake()
 
@@ -188,10 +190,11 @@ class Host:
         if core.stopped:
             return
         core.counters.turns += 1
+        self._in_turn = True
         now = core.now()
         ticked, self._tick_due = self._tick_due, False
         if self._stamped:
-            more = self._messaging.receive(now)
+            more = self._messaging.receive()
             if ticked:
                 self._timers.tick(now)
             if parts.start_check.passed:
@@ -205,7 +208,8 @@ class Host:
         if parts.shares.in_doubt != self._in_doubt:
             self._in_doubt = not self._in_doubt
             self._on_doubt(self._in_doubt)
-        self._flush(marks=ticked)
+        self._flush()
+        self._in_turn = False
         calls, self._calls = self._calls, []
         for call in calls:
             call()
@@ -230,13 +234,14 @@ class Host:
         if self._parts.durability.stamp_due(now):
             self._stamp_start()
 
-    def _flush(self, *, marks: bool) -> None:
+    def _flush(self) -> None:
         if self._stamped and not self._core.stopped:
-            self._messaging.flush(marks=marks)
+            self._messaging.flush()
 
     def _call_soon(self, call: Callable[[], None]) -> None:
         self._calls.append(call)
-        self._core.ports.wake()
+        if not self._in_turn:
+            self._core.ports.wake()
 
     def stop(self) -> None:
         """Stop: the host sends nothing more, and calls nothing back."""
@@ -266,6 +271,14 @@ class Host:
         `shard` is for a Barrier only; any other command goes to the shard of its record.
         """
         return self._parts.router.propose(command, timeout_s=timeout_s, done=done, shard=shard)
+
+    def add_waiting(self, record_id: RecordId, peer: NodeId) -> None:
+        """The peer waits for the record's command that is proposed now, or was before.
+
+        The leader then sends it the entry and its commit at once.
+        """
+        self._parts.proposals.add_waiting(self._shard_of(record_id), [peer])
+        self._core.ports.wake()
 
     def view(self, record_id: RecordId) -> tuple[Record | None, Index]:
         """The record as this node has applied it, and the applied index of its shard."""
@@ -332,7 +345,7 @@ class Host:
         return self._parts.watchers.watch(record_id, callback)
 
     def share_servers(self, shard: ShardId) -> list[ShareServer]:
-        """The nodes that give shares of the shard: one for each seat, nearest first."""
+        """The nodes that give shares of the shard: one for each seat, the first to ask first."""
         return self._parts.shares.servers(shard)
 
     def fewest_share_servers(self) -> int:

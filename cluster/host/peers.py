@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 from msgspec.structs import replace
 
 from cluster.host.access import own_access
+from cluster.levels import LINK_4, LINK_5
 from cluster.limits import (
     HEARTBEAT_TICKS,
     MARKS_AGAIN_NS,
@@ -19,6 +20,7 @@ from cluster.limits import (
     STATUS_PERIOD_NS,
     TURN_INPUT_BYTES,
 )
+from cluster.raft.answer_time import AnswerTime
 from cluster.raft.messages import (
     Accepted,
     Condition,
@@ -26,14 +28,17 @@ from cluster.raft.messages import (
     FrameError,
     HashReport,
     Hello,
+    HostFrame,
     LedgerOffer,
     LedgerRequest,
     Marks,
     Nack,
     Pong,
     RaftMessages,
+    RoutineFrame,
     SnapshotProgress,
     StatusHeartbeat,
+    Waiting,
     Welcome,
     decode_frame,
     shard_bits,
@@ -65,8 +70,8 @@ class PeerMessaging:
         self._next_marks = 0
         self._status: StatusHeartbeat | None = None
         self._condition = Condition(Access.OPEN, 0)
-        self._patience_ticks = 0
-        """How long after the last frame to a peer routine items wait for the next one."""
+        self._hears_all = False
+        """While a peer is silent, the quorum has less margin, and so no message waits."""
 
     # ---- links
 
@@ -76,6 +81,7 @@ class PeerMessaging:
         if peer is None:
             return  # it was replaced meanwhile
         peer.connected = True
+        peer.version = self._core.ports.network.version_of(peer_id)
         peer.well_since = self._core.now()
         peer.welcomed = False
         self._queue_all_marks(peer)
@@ -87,7 +93,8 @@ class PeerMessaging:
         peer = self._core.peers.get(peer_id)
         if peer is None:
             return
-        peer.connected = False
+        peer.connected = self._hears_all = False
+        peer.version, peer.answers = LINK_4, AnswerTime()
         peer.rtt_ns = peer.pong_offset = peer.unsent_status = None
         peer.outbox.take(self._incarnation)
         peer.unsent_marks.clear()
@@ -104,12 +111,11 @@ class PeerMessaging:
     # ---- out
 
     def tick(self, now: int) -> None:
-        """Queue what is due. While a peer is silent, the quorum has less margin: nothing waits."""
-        self._patience_ticks = HEARTBEAT_TICKS
+        """Queue what is due."""
+        self._hears_all = True
         for peer in self._core.peers.values():
             peer.tick(now)
-            if not peer.heard(now):
-                self._patience_ticks = 0
+            self._hears_all &= peer.heard(now)
         if now >= self._next_status:
             self._queue_status(now)
         self._update_condition(now)
@@ -158,26 +164,24 @@ class PeerMessaging:
         if points:
             for peer in self._core.peers.values():
                 if peer.connected:
-                    peer.outbox.add(HashReport(points), 48 * len(points))
+                    peer.outbox.add(HashReport(points), 48 * len(points), urgent=False)
 
-    def flush(self, *, marks: bool) -> None:
+    def flush(self) -> None:
         """Send the outboxes that cannot wait.
 
-        A frame costs both nodes more than its items. So answers that nobody waits for, and an
-        unchanged status, travel with the next frame, within one heartbeat period. Changed marks do
-        too; with `marks`, once a tick, they are sent in any case. While any peer is silent, nothing
-        waits, because one late answer could then make the leader step down.
+        A frame costs both nodes more than its items. So whatever nobody waits for travels with the
+        next frame, within one heartbeat period. While any peer is silent, only marks and an
+        unchanged status wait, because one late answer could then make the leader step down.
         """
         for peer in self._core.peers.values():
-            if (
-                peer.outbox.urgent
-                or (marks and peer.unsent_marks)
-                or peer.quiet_ticks >= self._patience_ticks
-            ):
-                self._send(peer, marks=marks)
+            if peer.outbox and not self._hears_all:
+                peer.outbox.urgent = True
+            if peer.outbox.urgent or peer.quiet_ticks >= HEARTBEAT_TICKS:
+                self._send(peer)
 
-    def _send(self, peer: Peer, *, marks: bool) -> None:
+    def _send(self, peer: Peer) -> None:
         core, outbox = self._core, peer.outbox
+        is_routine = not (outbox.urgent or outbox.has_entries) and peer.version >= LINK_5
         if peer.unsent_status is not None:
             outbox.add(replace(peer.unsent_status, sent_ns=core.now()))
             self._queue_condition(peer)
@@ -185,13 +189,12 @@ class PeerMessaging:
             outbox.add(Pong(min(core.now() + peer.pong_offset, MAX_TIME_NS)))
         peer.unsent_status = peer.pong_offset = None
         sent: dict[int, ShardMark] = {}
-        if peer.connected and peer.unsent_marks and (marks or outbox):
+        if peer.connected and peer.unsent_marks:
             sent, peer.unsent_marks = peer.unsent_marks, {}
             outbox.add(Marks(list(sent.values())), 24 * len(sent))
-        if not outbox:
-            return
-        peer.quiet_ticks = 0
-        for frame in outbox.take(self._incarnation):
+        peer.answers.sent(core.now())
+        for frame in outbox.take(self._incarnation, RoutineFrame if is_routine else HostFrame):
+            peer.quiet_ticks = 0
             if peer.connected and core.ports.network.send(peer.node_id, frame):
                 core.counters.frames_sent += 1
                 core.counters.bytes_sent += len(frame)
@@ -215,19 +218,19 @@ class PeerMessaging:
         if peer is None or peer.inbox_bytes + len(payload) > MAX_INBOX_BYTES:
             self._core.counters.frames_dropped += 1
             return
-        peer.inbox.append(payload)
+        peer.inbox.append((payload, self._core.now()))
         peer.inbox_bytes += len(payload)
 
-    def receive(self, now: int) -> bool:
+    def receive(self) -> bool:
         """Handle frames, in turns from all peers; True if some are left."""
         taken = 0
         waiting = [peer for peer in self._core.peers.values() if peer.inbox]
         while waiting and taken < TURN_INPUT_BYTES:
             for peer in waiting:
-                payload = peer.inbox.popleft()
+                payload, arrived_at = peer.inbox.popleft()
                 peer.inbox_bytes -= len(payload)
                 taken += len(payload)
-                self._on_frame(peer, payload, now)
+                self._on_frame(peer, payload, arrived_at)
             waiting = [peer for peer in waiting if peer.inbox]
         return bool(waiting)
 
@@ -290,9 +293,13 @@ class PeerMessaging:
                 self._on_raft_messages(peer, item)
             case Marks():
                 parts.stamp_waits.watch(parts.memory.merge(peer.node_id, item.marks))
+                peer.answers.on_marks(item.marks, now)
             case Forward():
                 core.check_shard(item.shard)
                 parts.router.on_forward(peer, item)
+            case Waiting():
+                core.check_shard(item.shard)
+                parts.router.on_waiting(core.groups[item.shard], item.nodes)
             case Nack() | Accepted():
                 core.check_shard(item.shard)  # each worker has sequence numbers of its own
                 parts.router.on_answer(peer, item)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from cluster.host.replication import send_as_leader
 from cluster.raft.proposals import NO_NODE
 from cluster.raft.state import LEADER
 from cluster.schema import log_key, log_value
@@ -25,9 +26,6 @@ if TYPE_CHECKING:
     from cluster.host.peers import PeerMessaging
     from cluster.raft.state import Group
     from quorumvault_engines._engines import Ready
-
-HEARTBEAT_BYTES = 32
-"""About the size of a heartbeat in a frame."""
 
 
 class ReadyHandler:
@@ -45,9 +43,7 @@ class ReadyHandler:
         if not self._durability.unstamped:
             for to, (messages, leads) in core.raft.take_heartbeats().items():
                 if (peer := core.peers.get(NodeId(to))) is not None:
-                    peer.outbox.add_messages(
-                        messages, HEARTBEAT_BYTES * len(messages), urgent=leads
-                    )
+                    peer.add_heartbeats(messages, leads=leads)
         taken = core.raft.take_ready()
         for shard, ready in taken:
             self._take(core.groups[shard], ready, now)
@@ -56,7 +52,7 @@ class ReadyHandler:
 
     def _take(self, group: Group, ready: Ready, now: int) -> None:
         durability = self._durability
-        old_term = group.term
+        old_term, before = group.term, (group.last_index, group.applied)
         if ready.hard_state is not None:
             group.term, group.vote, group.commit = ready.hard_state
             durability.group_changed(group.shard)
@@ -68,7 +64,7 @@ class ReadyHandler:
             self._apply(group, ready, now)
         if ready.leader is not None or ready.role is not None or group.term != old_term:
             self._update_leader(group, ready, old_term)
-        self._send_or_hold(group, ready)
+        self._send_or_hold(group, ready, before)
         must_sync = ready.must_sync or ready.snapshot is not None
         applied = bool(ready.committed) or ready.snapshot is not None
         durability.add_ready(group, ready.number, must_sync=must_sync, applied=applied)
@@ -149,10 +145,13 @@ class ReadyHandler:
             parts.proposals.wake(group.shard)
             self._core.ports.wake()
 
-    def _send_or_hold(self, group: Group, ready: Ready) -> None:
+    def _send_or_hold(self, group: Group, ready: Ready, before: tuple[int, int]) -> None:
+        # The leader waits for the first answers of a term, which show where the logs match.
+        is_late = group.applied_term == group.term and group.commit == group.last_index
+        group.is_answer_awaited = not (ready.entries and is_late)
         if ready.messages and group.is_stamped:
             self._parts.sender.watch_messages(group, ready.messages)
-            self._core.send(group.shard, ready.messages)
+            send_as_leader(self._core, group, ready, before)
         elif ready.messages:
             group.awaiting_disk.extend(ready.messages)
         if ready.committed and not ready.must_sync and group.is_stamped:

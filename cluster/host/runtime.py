@@ -1,6 +1,6 @@
 """Drives one node's Raft host in asyncio: ticks, turns, callbacks, and frames from the links.
 
-A tick comes every 50 ms, and missed ones are dropped: after a pause, catching up would start
+A tick comes every 100 ms, and missed ones are dropped: after a pause, catching up would start
 elections while heartbeats wait unread. One turn handles all frames that arrive in one round of the
 loop. An exception in the host, in a tick or after a commit ends the process with one line (I9). The
 node's own messages (share requests) travel over the same links.
@@ -272,7 +272,7 @@ class Runtime:
     def on_link_frame(self, peer: NodeId, channel: int, payload: bytes) -> None:
         """One whole frame from the authenticated peer."""
         if channel == HOST_CHANNEL:
-            self._call_host(self._host.on_frame, peer, payload)
+            self._fail_stop.run_callback(self._host.on_frame, peer, payload)
             return
         try:
             self._on_service(peer, payload)
@@ -311,7 +311,7 @@ class Runtime:
                 f"the disk did not finish a batch in {DISK_WATCHDOG_S:g} s: check it"
             )
         if now >= self._next_disk_check:
-            self._next_disk_check = now + IDLE_DISK_CHECK_S
+            self._next_disk_check = now + IDLE_DISK_CHECK_S - TICK_S / 2
             self._halt_without_store()
             self._call_host(self._check_disk_space)
         self._call_host(self._host.on_tick)

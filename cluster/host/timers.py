@@ -15,6 +15,7 @@ from cluster.limits import (
     RECONCILE_NS,
     SECOND,
 )
+from cluster.raft.elections import election_slot, slot_ticks
 from cluster.raft.state import LEADER
 from cluster.state_hash import encode_hash
 from cluster.state_machine.commands import Barrier
@@ -84,7 +85,8 @@ class HostTimers:
             able = core.hsm and group.stamped == group.durable
             timeouts.allow_campaign(group.shard, allowed=able and core.room is not SpaceLevel.FULL)
             reluctant = not able or core.reluctant or group in outdated
-            timeouts.update(group.shard, group.term, reluctant=reluctant)
+            slot = election_slot(core, self._parts.memory, group)
+            timeouts.update(group, slot_ticks(slot, reluctant=reluctant))
 
     def reconcile_soon(self) -> None:
         """Compare the members with a new cluster file in the next tick."""

@@ -20,7 +20,7 @@ which they are applied. If the records and that index were written apart, a cras
 apply a command twice or not at all.
 
 Not every change is worth an fsync. Applying a committed entry can be repeated from the log, so such
-changes may wait 100 ms for a later batch. A share cannot be taken back, so a request for one calls
+changes may wait 400 ms for a later batch. A share cannot be taken back, so a request for one calls
 `require_sync`.
 """
 
@@ -132,8 +132,8 @@ class Durability:
             self._deferred_since = now
         overdue = False
         if self._deferred_since is not None:
-            # Write one tick early, because the next check comes a tick later.
-            bound = (LAZY_PUTS_NS if something else MARKS_NS) - TICK_MS * MS
+            # The next check comes a tick later. Marks may also have waited a tick to be read.
+            bound = (LAZY_PUTS_NS if something else MARKS_NS - TICK_MS * MS) - TICK_MS * MS
             overdue = now - self._deferred_since >= bound
         if self._must_sync or overdue:
             self._submit(now)
@@ -184,6 +184,7 @@ class Durability:
         for peer in self._core.peers.values():
             if peer.connected:
                 peer.unsent_marks |= marks
+                peer.outbox.urgent |= bool(self._unstamped)  # see `stamp_waits`
         self._core.ports.wake()
 
     def _complete(self) -> None:
@@ -205,7 +206,7 @@ class Durability:
     def _release(self, group: Group) -> None:
         """Send the messages that waited, if the HSM stamp has the durable term and vote."""
         if group.stamped == group.durable:
-            self._core.send(group.shard, group.awaiting_stamp)
+            self._core.send(group.shard, group.awaiting_stamp, urgent=group.is_answer_awaited)
             group.awaiting_stamp.clear()
 
     # ---- the stamp

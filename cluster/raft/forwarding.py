@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from cluster.levels import LINK_5
 from cluster.limits import (
     MAX_ENTRY_BYTES,
     MAX_ENTRY_COMMANDS,
@@ -23,9 +24,10 @@ from cluster.limits import (
     PROPOSER_DEADLINE_S,
     SECOND,
 )
-from cluster.raft.messages import Accepted, Forward, Nack
+from cluster.raft.messages import Accepted, Forward, Nack, Waiting
 from cluster.raft.state import LEADER
 from cluster.state_machine.commands import (
+    Activate,
     Barrier,
     Expire,
     decode_command,
@@ -34,7 +36,7 @@ from cluster.state_machine.commands import (
 )
 from cluster.state_machine.log_entry import Proposed, encode_entry
 from cluster.storage.disk_space import SpaceLevel
-from cluster.types import ShardId, check
+from cluster.types import NodeId, ShardId, check
 from quorumvault_engines._engines import ProposalDropped
 from quorumvault_engines.identifiers import shard_of
 
@@ -46,7 +48,6 @@ if TYPE_CHECKING:
     from cluster.raft.proposals import Proposals, Waiter
     from cluster.raft.state import Group, HostState, Peer
     from cluster.state_machine.commands import Command
-    from cluster.types import NodeId
     from cluster.workers import WorkerSlot
     from quorumvault_engines._engines import MultiRaft
 
@@ -187,6 +188,8 @@ class ProposalRouter:
             return self._proposals.refuse(done, "disk-full")
         core.counters.proposals += 1
         core.counters.barriers += is_barrier
+        if isinstance(unwrapped(command), Activate):  # the client may ask any node to confirm it
+            self._proposals.add_waiting(target, core.peers)
         deadline = core.now() + int(min(timeout_s, PROPOSER_DEADLINE_S) * SECOND)
         return self._proposals.add(
             target, encode_command(command), deadline, done, is_barrier=is_barrier
@@ -206,13 +209,18 @@ class ProposalRouter:
                 core.counters.resends += command.sends > 0
                 self._proposals.sent(command, group.leader, now)
                 commands.append((command.seq, command.sends, command.data))
+            waiting = self._proposals.take_waiting(shard)
             if peer is None:
                 self._offer(group, own, self._incarnation, commands)
-            elif commands:
+                self.on_waiting(group, waiting)
+                continue
+            if commands:
                 core.counters.forwards_sent += len(commands)
                 peer.outbox.add(
                     Forward(shard, commands), sum(len(data) + 24 for _, _, data in commands)
                 )
+            if peer.version >= LINK_5 and any(node != peer.node_id for node in waiting):
+                peer.outbox.add(Waiting(shard, waiting))
 
     def on_answer(self, peer: Peer, answer: Nack | Accepted) -> None:
         """A leader refused some commands of this node, or appended them."""
@@ -233,6 +241,11 @@ class ProposalRouter:
         self._core.counters.forwards_received += len(forward.commands)
         group = self._core.groups[forward.shard]
         self._offer(group, peer.node_id, peer.incarnation, forward.commands)
+
+    def on_waiting(self, group: Group, nodes: Iterable[int]) -> None:
+        """These nodes wait for the commands that were just offered, or else for earlier ones."""
+        for node in nodes:
+            self._core.hurry(group, NodeId(node), is_appended=group.shard not in self._queue.ready)
 
     def _offer(
         self,
@@ -260,8 +273,12 @@ class ProposalRouter:
         """For each shard that this node leads, append the queued commands as one entry."""
         for shard in sorted(self._queue.ready):
             made, dropped = self._queue.append(self._core.raft, shard)
+            group = self._core.groups[shard]
+            named = [node for node, index in group.waiting.items() if index > group.last_index]
             for term, index, taken in made:
+                group.waiting.update(dict.fromkeys(named, index))
                 for origin, commands in _by_origin(taken):
+                    group.waiting[origin] = index
                     seqs = [command.seq for command in commands]
                     self._answer(origin, Accepted(shard, term, index, seqs), 16 + 9 * len(seqs))
             self._refuse(shard, "dropped", dropped)

@@ -65,6 +65,12 @@ def why_unfit(core: HostState, group: Group, node: NodeId) -> str:
     return ""
 
 
+def _transfer(core: HostState, group: Group, to: NodeId) -> None:
+    """The shard takes no commands until the target has the whole log, so it must not be late."""
+    core.hurry(group, to)
+    core.raft.transfer_leader(group.shard, to)
+
+
 @dataclass(frozen=True, slots=True)
 class _Transfer:
     """A transfer that its caller waits for."""
@@ -109,7 +115,7 @@ class Transfers:
         under_way = core.raft.status(group.shard).transferring_to
         if under_way not in (0, target):
             return TargetNotReady(f"shard {shard} is being handed to node {under_way}; ask again")
-        core.raft.transfer_leader(group.shard, target)
+        _transfer(core, group, target)
         self._open.append(_Transfer(group, target, group.term, core.now() + TRANSFER_NS, done))
         return None
 
@@ -134,7 +140,7 @@ class Transfers:
             unfit = why_unfit(self._core, group, transfer.to)
             if unfit:
                 return TargetNotReady(f"node {transfer.to} {unfit}")
-            self._core.raft.transfer_leader(group.shard, transfer.to)
+            _transfer(self._core, group, transfer.to)
         return None
 
 
@@ -189,7 +195,7 @@ class Leadership:
             if not status.transferring_to:
                 successor = best_successor(status, self._core.config.node_id, self._willing(group))
                 if successor is not None:
-                    self._core.raft.transfer_leader(group.shard, successor)
+                    _transfer(self._core, group, successor)
 
     def _willing(self, group: Group) -> set[NodeId]:
         """The peers that may lead the shard: their cluster file is as new as its members.
@@ -238,5 +244,5 @@ class Leadership:
         if core.raft.status(group.shard).transferring_to:
             return False
         self._asked[group.shard] = now
-        core.raft.transfer_leader(group.shard, wanted)
+        _transfer(core, group, wanted)
         return True

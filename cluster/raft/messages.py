@@ -33,6 +33,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 FRAME_VERSION: Final = 1
+MAX_WAITING_NODES: Final = 16
+HEARTBEAT_BYTES: Final = 32
+"""About the size of a heartbeat in a frame."""
 Nonce = Annotated[bytes, Meta(min_length=16, max_length=16)]
 Name = Annotated[str, Meta(max_length=64, pattern=r"\A[a-z0-9][a-z0-9-]*\Z")]
 """Name of a file that a peer offers; the receiver adds a prefix for its own copy."""
@@ -209,6 +212,13 @@ class Condition(Struct, frozen=True, array_like=True, tag=14, forbid_unknown_fie
     """See `DiskSpeed.write_ms`."""
 
 
+class Waiting(Struct, frozen=True, array_like=True, tag=15, forbid_unknown_fields=True):
+    """From link 5 on: these nodes wait for the commit of the sender's commands in the shard."""
+
+    shard: ShardNumber
+    nodes: Annotated[list[U64], Meta(max_length=MAX_WAITING_NODES)]
+
+
 Item = (
     Hello
     | Welcome
@@ -224,6 +234,7 @@ Item = (
     | LedgerRequest
     | LedgerOffer
     | Condition
+    | Waiting
 )
 
 
@@ -236,12 +247,21 @@ class HostFrame(
     items: Annotated[list[Item], Meta(max_length=MAX_FRAME_ITEMS)]
 
 
+class RoutineFrame(HostFrame, frozen=True, tag=2):
+    """From link 5 on: nobody waits for this frame, so the receiver leaves it for its next turn."""
+
+
+def is_routine(payload: bytes) -> bool:
+    """Recognise a `RoutineFrame` by its tag, without decoding it."""
+    return payload.startswith(b"\x93\x02")
+
+
 class FrameError(Exception):
     """A peer broke the protocol, or speaks another version of it; its link is cut."""
 
 
 _encoder = msgspec.msgpack.Encoder()
-_decoder = Decoder(HostFrame)
+_decoder: Decoder[HostFrame] = Decoder(HostFrame | RoutineFrame)  # type: ignore[arg-type]
 
 
 def encode_frame(frame: HostFrame) -> bytes:
@@ -272,11 +292,13 @@ def decode_frame(payload: bytes) -> HostFrame:
 class Outbox:
     """Collects what is sent to one peer at the end of the turn, in frames of about FRAME_BYTES."""
 
-    __slots__ = ("_bytes", "_closed", "_greetings", "_items", "_messages", "urgent")
+    __slots__ = ("_bytes", "_closed", "_greetings", "_items", "_messages", "has_entries", "urgent")
 
     def __init__(self) -> None:
         self.urgent = False
         """Something in it must not wait for a later turn."""
+        self.has_entries = False
+        """It has log entries, which the receiver must store without a further delay."""
         self._items: list[Item] = []
         self._messages: list[tuple[int, bytes]] = []
         self._bytes = 0
@@ -294,11 +316,11 @@ class Outbox:
         self._greetings[kind] = len(self._items)
         self.add(greeting, size)
 
-    def add(self, item: Item, size: int = 64) -> None:
+    def add(self, item: Item, size: int = 64, *, urgent: bool = True) -> None:
         """Add an item of about `size` bytes."""
         self._seal_messages()
         self._items.append(item)
-        self.urgent = True
+        self.urgent |= urgent
         self._bytes += size
         if self._bytes >= FRAME_BYTES or len(self._items) >= MAX_FRAME_ITEMS // 2:
             self._close()
@@ -311,25 +333,24 @@ class Outbox:
         if self._bytes >= FRAME_BYTES or len(self._messages) >= MAX_ITEM_MESSAGES:
             self._close()
 
-    def add_messages(self, messages: list[tuple[int, bytes]], size: int, *, urgent: bool) -> None:
-        """Add (shard, message) pairs of about `size` bytes together."""
+    def add_heartbeats(self, messages: list[tuple[int, bytes]]) -> None:
+        """Add (shard, message) pairs of heartbeats or their answers, which are not urgent."""
         if len(self._messages) + len(messages) < MAX_ITEM_MESSAGES:
-            self.urgent |= urgent
             self._messages += messages
-            self._bytes += size
+            self._bytes += HEARTBEAT_BYTES * len(messages)
         else:
             for shard, message in messages:
-                self.add_message(shard, message, urgent=urgent)
+                self.add_message(shard, message, urgent=False)
 
     def __bool__(self) -> bool:
         """Whether there is anything to send."""
         return bool(self._bytes or self._closed)
 
-    def take(self, incarnation: int) -> list[bytes]:
+    def take(self, incarnation: int, kind: type[HostFrame] = HostFrame) -> list[bytes]:
         """Empty the outbox into frames."""
-        self.urgent = False
+        self.urgent = self.has_entries = False
         self._close()
-        frames = [encode_frame(HostFrame(incarnation, items)) for items in self._closed]
+        frames = [encode_frame(kind(incarnation, items)) for items in self._closed]
         self._closed = []
         return frames
 

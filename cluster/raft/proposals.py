@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from cluster.api import Applied, NotAppended, Unknown
 from cluster.limits import MAX_OPEN_COMMANDS, NACK_PAUSE_NS, RESEND_NS
+from cluster.raft.messages import MAX_WAITING_NODES
 from cluster.types import Index, NodeId, ShardId
 
 if TYPE_CHECKING:
@@ -75,6 +76,8 @@ class Proposals:
         self._queues: dict[int, deque[_OpenCommand]] = {shard: deque() for shard in shards}
         self.ready: set[ShardId] = set()
         """Shards with something to send."""
+        self._waiting: dict[int, set[NodeId]] = {shard: set() for shard in shards}
+        """The peers that wait for the shard's open commands."""
         self._barrier: dict[ShardId, _OpenCommand] = {}
         """Barriers that were not sent yet; later readers share them."""
         self._deadlines: list[tuple[int, int, Waiter]] = []
@@ -123,6 +126,11 @@ class Proposals:
         self._end(waiter, NotAppended(reason))
         return waiter
 
+    def add_waiting(self, shard: ShardId, peers: Iterable[NodeId]) -> None:
+        """Have the leader told that these peers wait: now, and whenever a command is sent again."""
+        self._waiting[shard].update(peers)
+        self.ready.add(shard)
+
     def forget_if_unwanted(self, command: _OpenCommand) -> None:
         """Stop sending a command if all its waiters are gone."""
         if all(waiter.done is None for waiter in command.waiters):
@@ -142,6 +150,13 @@ class Proposals:
         queue.clear()
         self._barrier.pop(shard, None)
         return taken
+
+    def take_waiting(self, shard: ShardId) -> list[int]:
+        """The peers to name to the leader. They are kept as long as a command is open."""
+        waiting = self._waiting[shard]
+        if not self._count[shard]:
+            self._waiting[shard] = set()
+        return sorted(waiting)[-MAX_WAITING_NODES:]
 
     def sent(self, command: _OpenCommand, leader: NodeId, now: int) -> None:
         """Count a send."""
@@ -236,6 +251,8 @@ class Proposals:
     def _forget(self, command: _OpenCommand) -> None:
         if self._open.pop(command.seq, None) is not None:
             self._count[command.shard] -= 1
+            if not self._count[command.shard] and command.shard not in self.ready:
+                self._waiting[command.shard].clear()
         if self._barrier.get(command.shard) is command:
             del self._barrier[command.shard]
 

@@ -95,15 +95,18 @@ class PeerMemory:
                     new_terms.append(mark.shard)
         return new_terms
 
-    def commit_of(self, peer: NodeId, shard: int) -> int:
-        """The highest commit index that the peer has reported; 0 if it is no peer."""
+    def mark_of(self, peer: NodeId, shard: int) -> ShardMark:
+        """The highest mark that the peer has reported; all zero if there is none, or no peer."""
         mark = self._known[peer].marks.get(shard) if peer in self._known else None
-        return 0 if mark is None else mark.commit
+        return mark or ShardMark(shard, 0, 0, 0)
+
+    def commit_of(self, peer: NodeId, shard: int) -> int:
+        """The highest commit index that the peer has reported."""
+        return self.mark_of(peer, shard).commit
 
     def term_of(self, peer: NodeId, shard: int) -> int:
         """The highest term that the peer has reported."""
-        mark = self._known[peer].marks.get(shard)
-        return 0 if mark is None else mark.term
+        return self.mark_of(peer, shard).term
 
     @property
     def dirty(self) -> bool:

@@ -93,7 +93,7 @@ class Shares:
         return self._start_check.waiting_for
 
     def servers(self, shard: ShardId) -> list[ShareServer]:
-        """See `Host.share_servers`: one for each seat, nearest first."""
+        """See `Host.share_servers`: one for each seat, in the order in which to ask them."""
         core, now = self._core, self._core.now()
         found: list[ShareServer] = []
         if self.serves(shard):
@@ -103,7 +103,9 @@ class Shares:
             if is_server(core, peer, shard, now):
                 rtt_ms = float("inf") if peer.rtt_ns is None else peer.rtt_ns / 1e6
                 found.append(ShareServer(peer.node_id, peer.seat, rtt_ms))
-        found.sort(key=lambda server: (server.rtt_ms, server.seat))
+        # This node hears of a commit from the leader, so no other peer's share can come sooner.
+        first = (core.config.node_id, core.groups[shard].leader)
+        found.sort(key=lambda server: (server.node_id not in first, server.rtt_ms, server.seat))
         nearest: dict[int, ShareServer] = {}
         for server in found:
             nearest.setdefault(server.seat, server)
@@ -112,10 +114,11 @@ class Shares:
     def fewest_servers(self) -> int:
         """The shortest length of `servers` among all shards, without the cost of ordering them."""
         core, now = self._core, self._core.now()
-        seats: dict[int, set[int]] = {}
-        for group in core.groups.values():
-            peers = core.peers.values()
-            seats[group.shard] = {x.seat for x in peers if is_server(core, x, group.shard, now)}
+        heard = [peer for peer in core.peers.values() if peer.heard(now)]
+        seats = {
+            shard: {x.seat for x in heard if x.node_id in group.voters and x.serves(shard)}
+            for shard, group in core.groups.items()
+        }
         for shard in self.served(core.groups.values()):
             seats[shard].add(core.config.seats[core.config.node_id])
         return min(map(len, seats.values()))

@@ -11,9 +11,11 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from cluster.levels import LINK_4
 from cluster.limits import (
     ALARM_EVENT_NS,
     HEARD_NS,
+    HEARTBEAT_TICKS,
     LAGGING_DISK_MS,
     MAX_HELD_MESSAGES,
     MS,
@@ -23,6 +25,7 @@ from cluster.limits import (
     USUAL_RTT_MS,
 )
 from cluster.raft.alarms import LEDGER_REFUSED, Alarms
+from cluster.raft.answer_time import AnswerTime
 from cluster.raft.disk_speed import DiskSpeed
 from cluster.raft.messages import Condition, FrameError, Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
@@ -89,7 +92,12 @@ class Group:
         self.stamped: TermVote = (row.term, row.vote)
         # ---- messages that may not be sent yet
         self.awaiting_disk: list[tuple[int, bytes]] = []
+        self.is_answer_awaited = True
+        """False if these messages only acknowledge entries that were committed when they came."""
         self.awaiting_stamp: deque[tuple[int, bytes]] = deque(maxlen=MAX_HELD_MESSAGES)
+        # ---- see cluster.host.replication
+        self.waiting: dict[NodeId, int] = {}
+        """As the leader: for each node, the last entry whose commit it waits for."""
         # ---- see cluster.raft.stamp_waits
         self.awaited: dict[tuple[NodeId, int], int] = {}
         """When each wait of this term ends, by peer and the term of its mark."""
@@ -149,9 +157,13 @@ class Peer:
         """While its status heartbeat is unanswered: the time in it minus that of its arrival."""
         self.quiet_ticks = 0
         """Ticks since the last frame to the peer."""
-        self.inbox: deque[bytes] = deque()
+        self.answers = AnswerTime()
+        self.inbox: deque[tuple[bytes, int]] = deque()
+        """Frames, and when they arrived."""
         self.inbox_bytes = 0
         self.connected = False
+        self.version = LINK_4
+        """See `Network.version_of`. The outbox is emptied whenever this falls."""
         self.well_since = 0
         """Since when its link, HSM and disk have worked without a break."""
         self.welcomed = False
@@ -184,6 +196,12 @@ class Peer:
         """How much later than usual its answers may come."""
         stall_ms = NOTICED_DELAY_MS if now < self._stalls_until else 0
         return self.write_ms + max(stall_ms, (self.rtt_ns or 0) // MS - USUAL_RTT_MS)
+
+    def add_heartbeats(self, messages: list[tuple[int, bytes]], *, leads: bool) -> None:
+        """Queue heartbeats, which leave in this turn if this node `leads`, or their answers."""
+        self.outbox.add_heartbeats(messages)
+        if leads:
+            self.quiet_ticks = max(self.quiet_ticks, HEARTBEAT_TICKS)
 
     def contact(self, now: int) -> None:
         """A frame of its present incarnation has come."""
@@ -308,6 +326,12 @@ class HostState:
             peer = self.peers.get(NodeId(to))
             if peer is not None:  # it may have been replaced
                 peer.outbox.add_message(shard, message, urgent=urgent)
+
+    def hurry(self, group: Group, node: NodeId, *, is_appended: bool = True) -> None:
+        """Give a follower the log and its commit at once, with the next entry unless appended."""
+        if group.role == LEADER and (peer := self.peers.get(node)) is not None:
+            group.waiting[node] = group.last_index + (not is_appended)
+            peer.outbox.urgent |= is_appended and bool(peer.outbox)
 
     def ledger_refused(self, shard: ShardId, why: str) -> None:
         """Raise an alarm that the ledger refused a committed change; it names no record.

@@ -23,7 +23,6 @@ from cluster.raft.messages import (
     FrameError,
     HashReport,
     Hello,
-    HostFrame,
     Marks,
     Pong,
     RaftMessages,
@@ -50,7 +49,7 @@ def split_frame(own: WorkerSlot, peer_workers: int, payload: bytes) -> list[tupl
     for receiver in receivers:
         items = [part for item in frame.items if (part := _part(item, receiver)) is not None]
         if items:
-            parts.append((receiver.index, encode_frame(HostFrame(frame.incarnation, items))))
+            parts.append((receiver.index, encode_frame(replace(frame, items=items))))
     return parts
 
 
@@ -107,7 +106,7 @@ class FrameJoiner:
                 items.append(self._join_condition(sender, item))
             else:
                 items.append(item)
-        return encode_frame(HostFrame(frame.incarnation, items))
+        return encode_frame(replace(frame, items=items))
 
     def _join_welcome(self, sender: WorkerSlot, last: Welcome, needed: int) -> list[Welcome]:
         """One worker can refuse, but only all can accept: each has some of the marks."""

@@ -6,6 +6,7 @@ them. The system does not reuse the inode number of an open file, so that number
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -16,17 +17,17 @@ class OpenFile:
     """The file that is at `path` now, and that the caller keeps open. Raises OSError if none is."""
 
     def __init__(self, path: Path) -> None:
-        self.path = path
-        self._identity = _identity(path)
+        self.path, self._name = path, str(path)
+        self._identity = _identity(self._name)
 
     def is_gone(self) -> bool:
         """Whether the path leads to no file, or to another one. Any error counts as no file."""
         try:
-            return _identity(self.path) != self._identity
+            return _identity(self._name) != self._identity
         except OSError:
             return True
 
 
-def _identity(path: Path) -> tuple[int, int]:
-    found = path.stat()
+def _identity(name: str) -> tuple[int, int]:
+    found = os.stat(name)  # noqa: PTH116 - `Path.stat` costs twice as much, after every commit
     return found.st_dev, found.st_ino

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from aiohttp import WSMsgType, web
 
+from cluster.duties import until_next
 from cluster.transport.abort import abort_transport
 from cluster.transport.framing import LINK_PATH, LINK_VERSIONS, MAX_MESSAGE_BYTES, WireError, frames
 from cluster.transport.tcp import counters, socket_of
@@ -177,7 +178,7 @@ class _LivenessMonitor:
         silent_s, (_, seen) = 0.0, counters(connected)
         with suppress(OSError):  # This includes the timeout for a peer that reads no pongs.
             while silent_s < SILENCE_S:
-                await asyncio.sleep(CHECK_S)
+                await asyncio.sleep(until_next(CHECK_S))
                 before, seen = seen, counters(connected)[1] + self.messages
                 silent_s = silent_s + CHECK_S if seen == before else 0.0
                 if seen - before >= BUSY_BYTES:

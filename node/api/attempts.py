@@ -134,6 +134,7 @@ class Attempt:
             thorough=self._verify,
             hedge=context.hedge,
             metrics=context.metrics,
+            on_ask=lambda peer: context.replica.add_waiting(record_id, peer),
         )
         self._collection.begin()
         return self._collection

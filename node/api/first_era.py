@@ -9,13 +9,15 @@ other case a Barrier decides. The argument is in state-machine.md, A start witho
 from __future__ import annotations
 
 import asyncio
+from asyncio import FIRST_COMPLETED
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from node.evaluation.combine import PATIENCE_S
 from node.evaluation.messages import VouchedShare
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from cluster.api import ShareServer
     from cluster.types import NodeId
@@ -61,13 +63,16 @@ class EraCheck:
             self._vouchers.add(node)
         else:
             self._hoped_for.discard(node)
-        if len(self._vouchers) >= self._needed and not self._vouched.done():
-            self._vouched.set_result(None)
-        if len(self._hoped_for) < self._needed and not self._hopeless.done():
-            self._hopeless.set_result(None)
+        if len(self._vouchers) >= self._needed:
+            _resolve(self._vouched)
+        if len(self._hoped_for) < self._needed:
+            _resolve(self._hopeless)
 
-    async def current(self) -> int:
+    async def current(self, on_change: Callable[[int], None]) -> int:
         """An era that the record had at some moment since this object was made.
+
+        A late follower gets the entries that it lacks long before the Barrier's commit. So
+        `on_change` is told the applied era when the record first changes meanwhile.
 
         Raises:
             Problem: as `Replica.applied`.
@@ -75,12 +80,23 @@ class EraCheck:
         """
         if self._delay_s:
             ends = self._vouched, self._hopeless
-            await asyncio.wait(ends, timeout=self._delay_s, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(ends, timeout=self._delay_s, return_when=FIRST_COMPLETED)
         if self._vouched.done():
             return self.applied
         barrier = asyncio.create_task(self._replica.linearizable(self._record_id))
+        changed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        unwatch = self._replica.watch(self._record_id, partial(_resolve, changed))
         try:
-            await asyncio.wait([self._vouched, barrier], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([self._vouched, barrier, changed], return_when=FIRST_COMPLETED)
+            if not (self._vouched.done() or barrier.done()):
+                on_change(self._replica.view(self._record_id)[0].era)
+                await asyncio.wait([self._vouched, barrier], return_when=FIRST_COMPLETED)
             return self.applied if self._vouched.done() else barrier.result()[0].era
         finally:
+            unwatch()
             barrier.cancel()
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

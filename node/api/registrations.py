@@ -107,13 +107,18 @@ async def _shares_in_current_era(
     """Ask for shares in the applied era while that is checked, and again if it is outdated."""
     servers = context.share_servers(record_id)
     check = EraCheck(context, record_id, servers)
-    collection = _ask_shares(context, record_id, check.applied, body, servers, check)
-    try:
-        era = await check.current()
-        if era != check.applied:
+    era = check.applied
+    collection = _ask_shares(context, record_id, era, body, servers, check)
+
+    def ask_in(new_era: int) -> None:
+        nonlocal era, collection
+        if new_era != era:
             collection.close()
-            servers = context.share_servers(record_id)
+            era, servers = new_era, context.share_servers(record_id)
             collection = _ask_shares(context, record_id, era, body, servers, check)
+
+    try:
+        ask_in(await check.current(ask_in))
         shares = (await collection.shares()).items()
         return era, {seat: each for seat, each in shares if isinstance(each, RegistrationShare)}
     except TooFewError as error:

@@ -27,7 +27,7 @@ from cluster.state_machine.commands import (
 )
 from cluster.state_machine.outbox import Asker
 from cluster.state_machine.record import Rules
-from cluster.types import AttemptId, Index, RecordId, ShardId
+from cluster.types import AttemptId, Index, NodeId, RecordId, ShardId
 from node.admission.queue import waited_for_log
 from node.problems import Charged, Code, Problem
 from quorumvault_engines.api import Receipt
@@ -105,8 +105,16 @@ class Replica:
         return attributed
 
     def share_servers(self, record_id: bytes) -> list[ShareServer]:
-        """The nodes that can give shares for the record: one for each seat, nearest first."""
+        """The nodes that can give shares for the record: one for each seat, the best first."""
         return self._host.share_servers(self.shard(record_id))
+
+    def add_waiting(self, record_id: bytes, peer: NodeId) -> None:
+        """See `Host.add_waiting`."""
+        self._host.add_waiting(RecordId(record_id), peer)
+
+    def watch(self, record_id: bytes, callback: Callable[[], None]) -> Callable[[], None]:
+        """See `Host.watch`. An exception in the callback ends the node."""
+        return self._host.watch(RecordId(record_id), callback)
 
     def nodes_heard(self) -> int:
         """The number of nodes that this one hears, itself included."""
@@ -149,7 +157,7 @@ class Replica:
         """Wait until this node has applied a later era of the record, but at most `most_s`."""
         loop, changed = asyncio.get_running_loop(), asyncio.Event()
         began = loop.time()
-        unwatch = self._host.watch(RecordId(record_id), changed.set)
+        unwatch = self.watch(record_id, changed.set)
         try:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(most_s):

@@ -14,8 +14,8 @@ to the client a wrong result looks exactly like a wrong password. So:
 - With `thorough`, all nodes are asked. A fourth share shows whether one is wrong, and a fifth
   shows which. A client asks for that before it tells the user that the password is wrong.
 
-Ordinarily only the two nearest peers are asked, and this node itself once it has applied the
-charge. Two more peers are asked after a short delay, or one at once when a peer declines.
+Ordinarily only two peers are asked, the shard's leader and the nearest, and this node once it
+has applied the charge. Two more are asked after a short delay, or one at once when a peer declines.
 
 `ShareCollection` gathers the shares, and the pure functions at the end combine them.
 """
@@ -90,13 +90,14 @@ class ShareCollection:
 
     Args:
         exchange: sends the requests.
-        servers: share servers, nearest first, one for each seat; may include this node.
+        servers: share servers in the order of asking, one for each seat; may include this node.
         own: id of this node; `expect` asks it for its share.
         make: builds the request with the given number.
         threshold: shares needed.
         thorough: ask all nodes, and wait a little for a fourth and fifth share.
         hedge: when to ask further peers.
         metrics: counts hedges.
+        on_ask: is told each peer that is asked.
         on_answer: is shown every answer.
 
     Call `begin`; then `expect`, once it is known which shares count; then await `shares`. Always
@@ -115,6 +116,7 @@ class ShareCollection:
         thorough: bool,
         hedge: Hedge,
         metrics: Metrics,
+        on_ask: Callable[[NodeId], None] = lambda _peer: None,
         on_answer: Callable[[NodeId, Answer], None] = lambda _node, _answer: None,
     ) -> None:
         self._exchange = exchange
@@ -124,6 +126,7 @@ class ShareCollection:
         self._thorough = thorough
         self._hedge = hedge
         self._metrics = metrics
+        self._on_ask = on_ask
         self._on_answer = on_answer
         self._loop = asyncio.get_running_loop()
         self._seat_of = {server.node_id: int(server.seat) for server in servers}
@@ -140,7 +143,7 @@ class ShareCollection:
         self._closed = False
 
     def begin(self) -> None:
-        """Ask the nearest peers; they wait until they have applied the charge."""
+        """Ask the first peers; they wait until they have applied the charge."""
         others = self._threshold - (self._own in self._seat_of)
         self._ask_further(len(self._peers) if self._thorough else others)
 
@@ -194,6 +197,7 @@ class ShareCollection:
         asked, self._peers = self._peers[:count], self._peers[count:]
         for node in asked:
             self._ask(node)
+            self._on_ask(node)
         return len(asked)
 
     def _answered(self, node: NodeId, answer: Answer) -> None:

@@ -14,8 +14,8 @@ BATCHES: Final = 1_000
 """Number of recent batches in the p99; a busy node writes that many in a few seconds."""
 LAG_S: Final = 10.0
 """The status shows the longest delay of the event loop within this period."""
-TICKS: Final = 256
-"""The number of ticks that are kept. At 50 ms per tick, they cover more than LAG_S."""
+TICKS: Final = 128
+"""The number of ticks that are kept. At 100 ms per tick, they cover more than LAG_S."""
 
 
 class Timings:

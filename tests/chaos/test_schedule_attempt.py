@@ -192,7 +192,8 @@ def test_a_leader_that_dies_after_partial_replication_leaves_at_most_one_charge(
     listed = [attempt in stage.record(node.id, account).attempts for node in stage.alive]
     assert len(set(listed)) == 1
     assert listed[0] == bool(stage.gave(account, 1))
-    assert call.status is None
+    assert call.status == ("done" if sends > 2 else None)  # two followers get the entry late
+    assert listed[0] or call.status is None
     statuses = stage.guess_everywhere(account, 1)
     assert statuses.count("done") == (0 if listed[0] else 1)
     assert judge(stage).count(account) == 1

@@ -12,6 +12,7 @@ import pytest
 
 from chaos.sim import Account, World
 from cluster.api import Give
+from cluster.limits import LAZY_PUTS_NS, SECOND
 from cluster.raft.boot import BootRefused
 from tools.guess_search.bounds import Situation, most_guesses
 
@@ -56,7 +57,7 @@ class Attack:
         for _ in range(LIMIT + 1):
             number = next(self._numbers)
             world.outcome(majority[-1], victim.charge(number))
-            world.run(0.3)
+            world.run(0.1 + LAZY_PUTS_NS / SECOND)  # until all ledger rows are written
             evaluated += all(self.gives(node, number) for node in majority)
         return evaluated
 

@@ -1,7 +1,7 @@
 """A node that was paused does not make up for the ticks that it missed (I8)."""
 
 from chaos.sim import Account, World
-from cluster.limits import MAX_ELECTION_TICKS
+from cluster.limits import MAX_ELECTION_TICKS, MS, TICK_MS
 from cluster.raft.messages import RaftMessages, decode_frame
 
 PRE_VOTE, VOTE = 17, 5
@@ -29,7 +29,7 @@ def test_a_clock_jump_of_a_minute_starts_no_election():
     leaders = [world.leader(shard) for shard in range(world.shards)]
     for node in world.nodes.values():
         asked = asked_for_votes(world, node.id)
-        node.clock.jump(MAX_ELECTION_TICKS * 50_000_000 * 20)
+        node.clock.jump(MAX_ELECTION_TICKS * TICK_MS * MS * 20)
         world.run(1)
         assert not asked, f"node {node.id}"
         assert [world.leader(shard) for shard in range(world.shards)] == leaders

@@ -67,11 +67,12 @@ def test_a_frame_that_violates_the_protocol_only_cuts_the_link(world, item):
 
 
 def test_a_frame_that_does_not_decode_cuts_the_link(world):
-    later_version, unknown_item = b"\x93\x02\x01\x90", b"\x93\x01\x01\x91\x92\xcc\xff\x00"
-    for payload in (b"", b"\x00", b"not msgpack", b"\x93" * 50, later_version, unknown_item):
+    later_version, unknown_item = b"\x93\x03\x01\x90", b"\x93\x01\x01\x91\x92\xcc\xff\x00"
+    garbage = b"", b"\x00", b"not msgpack", b"\x93" * 50, b"\x93\x02 looks routine"
+    for payload in (*garbage, later_version, unknown_item):
         world.nodes[VICTIM].host.on_frame(FORGER, payload)
         world.run(0.1)
-    assert [(by, peer) for by, peer, _ in world.cuts] == [(VICTIM, FORGER)] * 6
+    assert [(by, peer) for by, peer, _ in world.cuts] == [(VICTIM, FORGER)] * 7
     survives(world)
 
 

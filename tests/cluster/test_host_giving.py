@@ -59,10 +59,11 @@ def test_a_watched_record_becomes_durable_without_waiting():
     follower = world.nodes[next(n for n in world.node_ids if n != leader)]
     calls = []
     unwatch = follower.host.watch(account.record_id, lambda: calls.append(world.now))
+    world.nodes[leader].host.add_waiting(account.record_id, follower.id)
     world.propose(leader, account.charge(1))
     begun = world.now
     world.until(lambda: isinstance(verdict(world, follower.id, account, 1), Give))
-    assert world.now - begun < 60_000_000  # deferred writes alone would take up to 100 ms
+    assert world.now - begun < 60_000_000  # deferred writes alone would take up to 400 ms
     world.run(0.01)
     assert len(calls) >= 2  # after apply and after durability
     unwatch()

@@ -45,7 +45,7 @@ def test_idle_shards_add_few_python_calls():
             sys.setprofile(None)
         return sum("/cluster/" in code.co_filename for code in seen)
 
-    assert calls(40) < 1.25 * calls(5)
+    assert (calls(40) - calls(5)) / 35 / 5 < 30, "the calls of one shard on one node in a second"
 
 
 @pytest.mark.slow

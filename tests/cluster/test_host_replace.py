@@ -5,14 +5,12 @@ import pytest
 from chaos.sim import SECOND, Account, World
 from chaos.sim.members import SimMembers
 from cluster.api import NotAShareServer, Unknown
-from cluster.limits import MIN_ELECTION_TICKS
+from cluster.limits import ELECTION_SLOTS
 from cluster.raft.boot import BootRefused
-from cluster.raft.elections import slot_ticks
 from cluster.raft.forwarding import Offered
 from cluster.raft.hash_check import HashCheck
 from cluster.raft.messages import HashPoint
 from cluster.state_machine.commands import Barrier
-from cluster.types import Seat
 from quorumvault_engines._engines import encode_conf_change
 from quorumvault_engines.encoding import u64
 from tests.support.cluster.replace_kit import busy, finish, gives, groups, join, lead, refuse_rows
@@ -150,8 +148,9 @@ def test_a_node_with_the_old_cluster_file_campaigns_last(world):
     for shard in (0, 1):
         world.until(lambda s=shard: new in groups(world, 3)[s].voters, seconds=60)
     heirs = [1, 2, 3] * 4
-    while slot_ticks(Seat(5), 0, groups(world, 3)[0].term) != MIN_ELECTION_TICKS:
+    while (5 + groups(world, 3)[0].term) % ELECTION_SLOTS:
         lead(world, heirs.pop())  # until the term gives node 5 the first slot
+    world.run(0.5)  # and its log is as long as any
     world.nodes[world.leader(0)].crash()
     world.until(lambda: world.leader(0) is not None)
     assert world.leader(0) in (1, 2, 3, new)

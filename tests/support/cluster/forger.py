@@ -98,7 +98,10 @@ class Forger:
             victim, APPEND, term=term, index=last, log_term=last_term, commit=last + len(entries),
             entries=wired,
         )  # fmt: skip
-        self.world.run(wait)
+        self.world.run(wait / 2)
+        if self.nodes[victim].up:  # as a request for a share would, once the entries are applied
+            self.nodes[victim].host._parts.durability.require_sync()
+        self.world.run(wait / 2)
 
     def commit(self, victim, *commands):
         """Have the victim apply these commands."""
@@ -166,7 +169,9 @@ class Forger:
         """Whether the victim would give its share, in the present era of its record."""
         record = self.record(victim, record_id)
         era = 0 if record is None else record.era
-        return isinstance(self.nodes[victim].host.share_verdict(record_id, era, attempt_id), Give)
+        host = self.nodes[victim].host
+        assert record_id not in host._core.overlay.ledger_changed, "its row is not written yet"
+        return isinstance(host.share_verdict(record_id, era, attempt_id), Give)
 
     def alarms(self, victim):
         return "\n".join(self.nodes[victim].host.status().alarms)

@@ -51,6 +51,7 @@ def gives(world, node, account, number, era=1):
 
 def lead(world, node):
     """Have `node` lead every shard."""
+    world.until(world.led, seconds=20)
     for shard in range(world.shards):
         leader = world.leader(shard)
         if leader not in (None, node):

@@ -225,6 +225,9 @@ class MemoryHost:
     def link_version(self, _peer):
         return LINK_5
 
+    def add_waiting(self, _record_id, _peer):
+        """These hosts have no late followers."""
+
     def may_be_late(self, record_id, attempt_id, sent_after_ns):
         return self.late_copies.suspects(shard_of(record_id, SHARDS), attempt_id, sent_after_ns)
 

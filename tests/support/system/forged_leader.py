@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 LEADER = 2
 NAME = "out-0-forged"
-TICK_S = 0.05
+TICK_S = limits.TICK_MS / 1000
 
 
 def varint(value: int) -> bytes:
