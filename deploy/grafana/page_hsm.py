@@ -133,7 +133,7 @@ def page() -> dict[str, Any]:
             [
                 Panel(
                     "Event loop delay, p99",
-                    "Delay of a timer that fires every 50 ms. EventLoopSlow opens a ticket above 0.25 s.",
+                    "Delay of a timer that fires every 100 ms. EventLoopSlow opens a ticket above 0.25 s.",
                     ((here("instance:quorumvault_loop_late_seconds:p99_rate5m"), "node {{node}}"),),
                     unit="s",
                     steps=((None, GREEN), (0.25, RED)),

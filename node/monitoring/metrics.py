@@ -46,7 +46,7 @@ COMMIT_BUCKETS_S: Final = (
 """From a good NVMe to the 2 s of a slow disk and the 30 s after which the node exits."""
 WRITES_BUCKETS: Final = (1, 4, 16, 64, 256, 1024, 4096)
 LATE_BUCKETS_S: Final = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
-"""A tick is 50 ms; an election begins after 1 s."""
+"""A tick is 100 ms; an election begins after 1 s."""
 CHARGE_OUTCOMES: Final = (
     OutcomeStatus.DONE,
     OutcomeStatus.REPLAYED,
@@ -207,7 +207,7 @@ class Metrics:
             "disk_commit_writes", "Writes per disk commit.", WRITES_BUCKETS
         )
         self._late = self._histogram(
-            "loop_late_seconds", "Delay of each 50 ms tick of the event loop.", LATE_BUCKETS_S
+            "loop_late_seconds", "Delay of each 100 ms tick of the event loop.", LATE_BUCKETS_S
         )
 
     def request(self, route: str, code: str, seconds: float) -> None:
