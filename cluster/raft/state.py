@@ -29,7 +29,7 @@ from cluster.raft.answer_time import AnswerTime
 from cluster.raft.disk_speed import DiskSpeed
 from cluster.raft.messages import Condition, FrameError, Outbox, has_shard
 from cluster.raft.proposals import NO_NODE
-from cluster.raft.vouching import UnappliedEntries
+from cluster.raft.unapplied import UnappliedEntries
 from cluster.schema import GroupRow, ShardMark
 from cluster.state_machine.log_entry import last_erasure
 from cluster.storage.disk_space import SpaceLevel

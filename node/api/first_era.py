@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from asyncio import FIRST_COMPLETED
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from node.evaluation.combine import PATIENCE_S
 from node.evaluation.messages import VouchedShare
@@ -86,11 +86,12 @@ class EraCheck:
         barrier = asyncio.create_task(self._replica.linearizable(self._record_id))
         changed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         unwatch = self._replica.watch(self._record_id, partial(_resolve, changed))
+        answers: list[asyncio.Future[Any]] = [self._vouched, barrier]
         try:
-            await asyncio.wait([self._vouched, barrier, changed], return_when=FIRST_COMPLETED)
+            await asyncio.wait([*answers, changed], return_when=FIRST_COMPLETED)
             if not (self._vouched.done() or barrier.done()):
                 on_change(self._replica.view(self._record_id)[0].era)
-                await asyncio.wait([self._vouched, barrier], return_when=FIRST_COMPLETED)
+                await asyncio.wait(answers, return_when=FIRST_COMPLETED)
             return self.applied if self._vouched.done() else barrier.result()[0].era
         finally:
             unwatch()
