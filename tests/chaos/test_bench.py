@@ -3,12 +3,14 @@
 import os
 import time
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 
 from chaos.bench import cpu
 from chaos.bench.load import Accounts, Load, Tally
 from chaos.bench.report import Range, Usage, report_of, run_of
+from tools.bench import costs
 from tools.bench.figures import tables
 from tools.bench.local_vault import FailoverRun
 from tools.bench.peers import PeerRun
@@ -30,6 +32,20 @@ def test_costs_are_reported_per_login():
     assert (found.commits_per_second, found.commands_per_batch) == (200, 5)
     assert (found.per_login["batches"], found.per_login["turns"]) == (2, None)
     assert run(before={}).commits_per_second is None
+
+
+def test_a_call_costs_what_the_nodes_did_above_their_idle_use(monkeypatch):
+    """The metrics of five nodes were read 11 s apart, and their CPU time 10 s apart."""
+    before = {"nodes": 5, "clock_seconds": 500}
+    after = {"nodes": 5, "clock_seconds": 555, "peer_sent_frames_total": 2900}
+    after |= {"host_batches_total": 900, "host_turns_total": 3050}
+    usage = Usage(cpu.CpuUse(10, 1, 6, {}, 0, 0), before, after)
+    wake_ups = iter([500, 7000])
+    monkeypatch.setattr(costs, "Nodes", lambda _: SimpleNamespace(pids=[]))
+    monkeypatch.setattr(costs, "observe", lambda _, work: (work(), usage))
+    monkeypatch.setattr(costs, "_wake_ups", lambda _: next(wake_ups))
+    idle = costs.Cost(200, 100, 0, 50, 150, [])
+    assert costs._cost(None, lambda: Tally([1], 100), idle) == costs.Cost(40, 18, 9, 25, 50, [])
 
 
 def test_the_report_has_the_median_run_and_the_range():

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from tools.bench.devices import Call, Devices
 
-AFTERMATH_S: Final = 1.2
+AFTERMATH_S: Final = 1.5
 """Writes that nobody waits for, such as those of the audit trail, belong to the calls too."""
 _SLEEPS: Final = re.compile(r"^voluntary_ctxt_switches:\s*(\d+)", re.MULTILINE)
 
