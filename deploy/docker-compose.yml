@@ -217,7 +217,7 @@ services:
     entrypoint: [tini, --, python3, -SP, /usr/local/lib/quorumvault/clients_path.py, "${COMPOSE_PROJECT_NAME}", quorumvault]
     command: [probe, --connection, /var/lib/quorumvault-probe/connection.json, --listen, "0.0.0.0:9091"]
     healthcheck: {disable: true}
-    volumes: ["probe:/var/lib/quorumvault-probe:ro"]
+    volumes: ["probe:/var/lib/quorumvault-probe:ro", "${QUORUMVAULT_PROBE_FOLDER:-/dev/null}:/run/probe:ro"]
     networks: [frankfurt, amsterdam, paris, dublin, stockholm, monitoring]
 
   # `docker compose run --rm cli COMMAND…` runs `quorumvault COMMAND…` against the vault.

@@ -47,10 +47,14 @@ def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None
         if stack.settings.backup_url != stack.state.settings.backup_url:
             must(stack.operate("try-storage"))
         stack.save()
-        rollout.start(down)
-        (stack.folder / "restore-switched").unlink(missing_ok=True)
-        preflight.no_replacement(stack)
-        rollout.restart(stale, down)
+        try:
+            rollout.start(down)
+            (stack.folder / "restore-switched").unlink(missing_ok=True)
+            preflight.no_replacement(stack)
+            rollout.restart(stale, down)
+        except StackError:
+            _start_watchers(stack)
+            raise
     # Nodes that are left behind may still need the old services, such as `wan`.
     if not any(rollout.outdated(seat) for seat in SEATS if seat not in seats):
         rollout.update_services()
@@ -59,6 +63,17 @@ def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None
                 "The connection file has no signing keys, so its clients rely on TLS alone when "
                 "they register: run 'make signing-keys'."
             )
+
+
+def _start_watchers(stack: Stack) -> None:
+    """A vault that fails its check needs monitoring and backups most. What runs stays as it is."""
+    wanted = (*stack.settings.monitors, "probe", "backup")
+    if stack.cluster and (down := [each for each in wanted if stack.status(each) != "running"]):
+        say(f"  starting {', '.join(down)} despite the error below")
+        try:
+            stack.start(*down)
+        except StackError as error:  # it must not hide the first error
+            say(str(error))
 
 
 def up(stack: Stack, options: Sequence[str]) -> None:

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from stackctl.volumes import Cluster
 
 _OVERRIDE: Final = "docker-compose.override.y*ml"
+_SECRETS: Final = ("storage", "alerting", "probe")
+"""The parts of the stack's folder that a service sees below /run."""
 
 
 def lock_file(project: str) -> Path:
@@ -190,7 +192,7 @@ class Stack:
             "COMPOSE_FILE": "" if is_plain else ":".join(map(str, files)),
             "QUORUMVAULT_RUN": "" if self.folder == self._default.resolve() else str(self.folder),
         }
-        for name in ("storage", "alerting"):
+        for name in _SECRETS:
             variable, own = f"QUORUMVAULT_{name.upper()}_FOLDER", self.folder / name
             found[variable] = edited.get(variable) or (str(own) if any(own.glob("*")) else "")
         return found
@@ -291,7 +293,7 @@ class Stack:
         if self.folder in {self.link, Path(self.state.clone, self.link.name)}:
             folder.move_out(self.folder, self._default)
             self.folder = self._default.resolve()
-        for name, mode in ((".", 0o700), ("alerting", 0o755), ("storage", 0o755)):
+        for name, mode in {".": 0o700, **dict.fromkeys(_SECRETS, 0o755)}.items():
             (self.folder / name).mkdir(parents=True, exist_ok=True)
             (self.folder / name).chmod(mode)
 

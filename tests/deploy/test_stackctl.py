@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import nullcontext
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -12,13 +14,14 @@ import pytest
 from cluster.membership.cluster_file import MAX_LIMIT, MAX_SHARDS
 from node.monitoring.verdict import Silent
 from quorumvault.admin import create
-from stackctl import StackError, env_file, folder, health, volumes
+from stackctl import StackError, env_file, folder, health, lifecycle, volumes
 from stackctl.docker import Container
 from stackctl.health import Problem, next_to_restart, problem_at
 from stackctl.recovery import check_same_restore, describe_restore
 from stackctl.rollout import entries
 from stackctl.settings import PERMANENT, VARIABLES, Settings, check_change, chosen_seats, merge
 from tests.support import ROOT
+from tests.support.deploy.compose_stack import said
 from tests.support.deploy.restart_cases import STACK_CASES
 from tests.support.node.five_reports import changed, failing, five
 
@@ -89,6 +92,27 @@ def test_a_vault_keeps_what_its_cluster_file_has_and_another_value_needs_a_new_v
 def test_the_defaults_are_those_with_which_a_vault_is_created():
     defaults = (create.DEFAULT_GRACE_S, create.DEFAULT_LIMIT, create.DEFAULT_SHARDS)
     assert (Settings.grace_s, Settings.limit, Settings.shards) == tuple(map(str, defaults))
+
+
+@pytest.mark.parametrize("step", ["start", "restart"])
+def test_monitoring_starts_although_the_nodes_fail_their_check(step, monkeypatch, tmp_path):
+    rollout = Mock(**{f"{step}.side_effect": StackError("node 1 does not serve")})
+    monkeypatch.setattr(lifecycle, "Rollout", lambda _: rollout)
+    stack = Mock(settings=Settings(), state=folder.State(Settings()), folder=tmp_path)
+    stack.running_seats, stack.operator = list, nullcontext
+    stack.status = lambda service: "running" if service == "backup" else "missing"
+    stack.start.side_effect = StackError("a port is taken")
+    with pytest.raises(StackError, match="node 1 does not serve"):
+        lifecycle.converge(stack, [1])
+    stack.start.assert_called_once_with("prometheus", "alertmanager", "probe")
+
+
+def test_git_ignores_the_secrets_of_tenants_but_not_the_configuration(tmp_path):
+    (tmp_path / ".gitignore").write_bytes((ROOT / ".gitignore").read_bytes())
+    secrets = ["deploy/config/webhook.secret", "deploy/config/a/node.toml", "deploy/run/probe/a"]
+    said("git", "init", "--quiet", str(tmp_path))
+    ignored = said("git", "-C", str(tmp_path), "check-ignore", "deploy/config/node.toml", *secrets)
+    assert ignored.stdout.split() == secrets
 
 
 def test_seats_keep_their_order_and_duplicates_are_dropped():

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import signal
 import sys
 from contextlib import closing, suppress
@@ -21,6 +22,7 @@ from urllib.parse import urlsplit
 
 CONNECTION = Path("/var/lib/quorumvault-probe/published.json")
 DEMO_SIGN_IN = "demo=python3 /usr/local/lib/quorumvault/demo_token.py"
+TOKEN_COMMANDS = Path("/run/probe/token-commands")
 CLIENT_PORT = 8443
 CONNECT_S = 5
 
@@ -41,6 +43,18 @@ async def forward(host: str, reader: asyncio.StreamReader, writer: asyncio.Strea
         await asyncio.gather(copy(reader, node_writer), copy(node_reader, writer))
 
 
+def token_commands() -> list[str]:
+    """Each line of the file is TENANT=COMMAND, and its command runs in the file's folder."""
+    if not TOKEN_COMMANDS.exists():
+        return []
+    try:
+        lines = map(str.strip, TOKEN_COMMANDS.read_text("utf-8-sig").splitlines())
+    except (OSError, UnicodeError):
+        sys.exit("probe/token-commands cannot be read: it must be a text file with mode 0444")
+    os.chdir(TOKEN_COMMANDS.parent)
+    return [each for each in lines if each and not each.startswith("#")]
+
+
 async def main(endpoints: list[dict[str, str]], project: str, *command: str) -> int:
     """Forward the ports while the command runs, and return its exit code."""
     for each in endpoints:
@@ -48,7 +62,7 @@ async def main(endpoints: list[dict[str, str]], project: str, *command: str) -> 
         await asyncio.start_server(partial(forward, host), "127.0.0.1", urlsplit(each["url"]).port)
     # The Compose file cannot have this option, because 0.9.0's image would add it a second time.
     if any(each.startswith("--listen") for each in command):
-        command += (f"--token-command={DEMO_SIGN_IN}",)
+        command += tuple(f"--token-command={each}" for each in (DEMO_SIGN_IN, *token_commands()))
     process = await asyncio.create_subprocess_exec(*command, f"--connection={CONNECTION}")
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, process.terminate)
     return await process.wait()
