@@ -88,7 +88,7 @@ def registered_of(found: Message) -> Registered[Any]:
 
 def status_of(found: Message) -> RecordStatus:
     """The result for the outcome `status`."""
-    fields = {name: found.get(name) for name in RecordStatus.__dataclass_fields__}
+    fields: Message = {name: found.get(name) for name in RecordStatus.__dataclass_fields__}
     for name in ("registration_id", "pending", "moved_from", "record_id"):
         fields[name] = decode_binary(fields[name])
     fields["receipt"] = msgspec.convert(found["receipt"], Receipt)

@@ -52,6 +52,7 @@ def test_a_key_can_be_registered_recovered_inspected_and_deleted(shell):
     status = json.loads(shell.run("status").stdout)
     assert (status["state"], status["guesses_remaining"]) == ("active", 10)
     assert json.loads(shell.run("delete", "--yes").stdout) == {"state": "none", "had_key": True}
+    assert json.loads(shell.run("status").stdout)["record_id"] == shell.served.vault.record_id.hex()
     assert shell.code("recover") == Exit.NOT_FOUND
 
 
