@@ -1,16 +1,15 @@
 """Estimates how much time a recovery needs from its turn to its key (I14).
 
-A guess is lost if the caller's time ends between the charge and the proof. Refusing a call that
-would have made it costs an overloaded vault nothing, because another call takes its place. So the
-estimate follows the slowest recent requests, and not their mean. It fades while no request ends,
-so that a slow moment cannot keep all callers out.
+A guess is lost if the caller's time ends between the charge and the proof. That is worse than a
+needless refusal, so the estimate follows the slowest recent requests, and not their mean. It fades
+quickly, so that a slow moment cannot keep all callers out, and the end of a burst is served.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-HALF_LIFE_S: Final = 20.0
+HALF_LIFE_S: Final = 10.0
 DEVICE_S: Final = 2.0
 """What a node cannot see: Argon2id, the device's storage, and the way to the device and back."""
 
@@ -30,13 +29,9 @@ class CallTime:
             self._later_s = max(self._later_s, took_s)
 
     def needed_s(self, now: float) -> float:
-        """The time for an attempt and its proof.
-
-        Both need a commit and the HSM. So when the load rises, attempts show first how long the
-        proofs will take.
-        """
+        """The time for an attempt and its proof."""
         self._fade(now)
-        return self._first_s + DEVICE_S + max(self._first_s, self._later_s)
+        return self._first_s + DEVICE_S + self._later_s
 
     def _fade(self, now: float) -> None:
         kept = 0.5 ** ((now - self._at) / HALF_LIFE_S)
