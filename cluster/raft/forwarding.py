@@ -188,8 +188,8 @@ class ProposalRouter:
             return self._proposals.refuse(done, "disk-full")
         core.counters.proposals += 1
         core.counters.barriers += is_barrier
-        if isinstance(unwrapped(command), Activate):  # the client may ask any node to confirm it
-            self._proposals.add_waiting(target, core.peers)
+        if not isinstance(command, Barrier) and isinstance(unwrapped(command), Activate):
+            self._proposals.add_waiting(target, core.peers)  # a client may ask any to confirm it
         deadline = core.now() + int(min(timeout_s, PROPOSER_DEADLINE_S) * SECOND)
         return self._proposals.add(
             target, encode_command(command), deadline, done, is_barrier=is_barrier

@@ -156,7 +156,7 @@ class Proposals:
         waiting = self._waiting[shard]
         if not self._count[shard]:
             self._waiting[shard] = set()
-        return sorted(waiting)[-MAX_WAITING_NODES:]
+        return sorted(map(int, waiting))[-MAX_WAITING_NODES:]
 
     def sent(self, command: _OpenCommand, leader: NodeId, now: int) -> None:
         """Count a send."""

@@ -27,7 +27,10 @@ THIEF = Asker("https://id.example.com", "ab" * 16, 1500, "request-1")
 
 @pytest.fixture
 def world(monkeypatch):
-    monkeypatch.setattr("cluster.state_machine.outbox.PROOF_WAIT_TICKS", 40)  # 2 s
+    monkeypatch.setattr("cluster.state_machine.outbox.PROOF_WAIT_TICKS", 20)  # 2 s
+    # No follower is late and no write waits, so that every node has an event within 0.3 s.
+    monkeypatch.setattr("cluster.raft.durability.LAZY_PUTS_NS", 0)
+    monkeypatch.setattr(World, "old_links", frozenset({5}))
     made = World(limit=3, grace_s=1.0).start()
     USER.enrol(made, 2)
     made.run(0.3)
