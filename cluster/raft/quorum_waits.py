@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 
 WRITES_PER_STEP: Final = 4
 """The candidate and then the voter each finish an earlier write, and then write their vote."""
+NEW_LEADER_TICKS: Final = 2
+"""A node may win just before a tick, and its first answers need all of ELECTION_TICKS. So its timer
+stands still for one tick. That is the second, because the crate counts the first in any case."""
 
 
 def quorum_delay_ms(core: HostState, now: int) -> int:
@@ -56,6 +59,8 @@ class QuorumWaits:
         """For the shards with an election under way: the time since its last step."""
         self._gave_way_in: dict[int, int] = {}
         """By shard: the last term in which this node gave way to a rival."""
+        self._won_at: dict[int, int] = {}
+        """For the shards that this node has just begun to lead: the tick before."""
 
     def election_step(self, group: Group, kind: int, term: int) -> None:
         """A request for a vote, or an answer, came. Repeats do not count: a peer may lie."""
@@ -86,6 +91,8 @@ class QuorumWaits:
         """The shard has a leader."""
         self._waited_ms.pop(group.shard, None)
         group.election_steps.clear()
+        if group.role == LEADER:
+            self._won_at[group.shard] = self._core.counters.ticks
 
     def waiting_shards(self, stamping: Container[int], now: int) -> list[int]:
         """The shards whose election timer stands still in this tick."""
@@ -95,8 +102,10 @@ class QuorumWaits:
                 group = self._core.groups[shard]
                 if self._core.hears_leader(group, now):  # It was a false alarm.
                     self.election_over(group)
+        since = self._core.counters.ticks - NEW_LEADER_TICKS
+        self._won_at = {shard: tick for shard, tick in self._won_at.items() if tick >= since}
         if not (delay_ms := quorum_delay_ms(self._core, now)):
-            return []
+            return list(self._won_at)
         groups = self._core.groups.values()
         return [group.shard for group in groups if self._waits(group, delay_ms, now)]
 

@@ -83,6 +83,17 @@ def test_a_slow_quorum_replaces_a_dead_leader(disks_ms, one_way_ms):
     assert term(world) == elected
 
 
+@pytest.mark.parametrize("round_trip_ms", [510, 520, 530, 540, 548])
+def test_a_new_leader_outwaits_a_round_trip_that_is_too_short_to_be_noticed(round_trip_ms):
+    world, nodes = vault((4,) * 5)
+    world.delay_ms = (round_trip_ms / 2, round_trip_ms / 2)
+    world.run(2)
+    before = term(world)
+    nodes[0].crash()
+    write(world, nodes[1])
+    assert term(world) == before + 1
+
+
 @pytest.mark.parametrize("also_dead", [1, 2, 3, 4])
 def test_requests_that_cross_on_slow_links_do_not_split_the_votes(also_dead):
     world, nodes = vault((4,) * 5)
