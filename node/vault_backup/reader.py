@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 DURABLE_S: Final = 5.0
-"""How long `durable` waits. Applied records reach the store within 100 ms on a healthy disk."""
+"""How long `durable` waits. Applied records reach the store within 400 ms on a healthy disk."""
 POLL_S: Final = 0.02
 
 
