@@ -63,7 +63,8 @@ class EraCheck:
             self._vouchers.add(node)
         else:
             self._hoped_for.discard(node)
-        if len(self._vouchers) >= self._needed:
+        # A second request for shares may reach a node that was no voter at first.
+        if len(self._vouchers & self._hoped_for) >= self._needed:
             _resolve(self._vouched)
         if len(self._hoped_for) < self._needed:
             _resolve(self._hopeless)

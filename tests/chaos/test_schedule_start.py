@@ -22,6 +22,7 @@ from chaos.sim.trace import Trace
 from cluster.state_machine.commands import Expire
 from cluster.types import EPOCH_SPAN
 from node.api import registrations
+from node.api.first_era import EraCheck
 from node.evaluation.messages import VouchedShare, decode_frame
 from quorumvault.admin.restore.records import RestoreSource
 from quorumvault_engines._engines import Pairs
@@ -399,3 +400,20 @@ def test_replaced_nodes_and_nodes_that_are_behind_are_four_but_do_not_outvote_th
     assert vault.vouching() == {1, 2, 4, 5}
     assert {1, 2, 4, 5} <= {each.node_id for each in vault.host(5).share_servers(0)}
     assert vault.start_at(5) is None
+
+
+@pytest.mark.parametrize(("fourth", "barriers"), [(4, 0), (6, 1)])
+def test_only_the_vouches_of_the_noted_voters_count(vault, fourth, barriers):
+    """A second request for shares may reach a node that has become a voter since."""
+    vault, eras = vault(), []
+    record_id = vault.account.record_id
+
+    async def call(context):
+        check = EraCheck(context, record_id, context.share_servers(record_id))
+        for node in 1, 2, 3, fourth:
+            check.take(node, VouchedShare(0, b"", 0, b"", b"", b"", (1, 2, 3, 4, 5)))
+        eras.append(await check.current(pytest.fail))
+
+    vault.api.ask(1, record_id, received(start_body("any")), call, lambda _reply: None)
+    vault.until(lambda: eras)
+    assert (eras, vault.barriers()) == ([0], barriers)
