@@ -21,7 +21,7 @@ from quorumvault._load_report import FaultReport, LoadReport
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from chaos.active_faults import Injected
     from chaos.driver import CommandedDriver
@@ -71,7 +71,10 @@ class Load:
         self._held_ns = 0
 
     async def go(self, block: Callable[[], Awaitable[None]]) -> LoadReport:
-        """Run the clients during `block` and while its last faults are held, and judge them."""
+        """Run the clients during `block` and while its last faults are held, and judge them.
+
+        The accounts are deleted afterwards, unless they are the evidence of a broken rule.
+        """
 
         async def block_and_hold() -> None:
             await block()
@@ -80,7 +83,9 @@ class Load:
                 await asyncio.sleep(POLL_S)
                 self._held_ns = time.monotonic_ns() - ended_ns
 
-        return await asyncio.to_thread(self._report, await self.run.go(block_and_hold))
+        found, crowd = await self.run.go(block_and_hold), self.run.crowd
+        left = await crowd.delete_accounts() if found.good else sorted(crowd.records)
+        return await asyncio.to_thread(self._report, found, left)
 
     def _has_met_all_faults(self) -> bool:
         now_ns = time.monotonic_ns()
@@ -117,7 +122,7 @@ class Load:
                 served[crowd.shards[each.account]].append(each.t_ns)
         return max(b - a for times in served.values() for a, b in pairwise([*times, end_ns])) // MS
 
-    def _report(self, found: RunReport) -> LoadReport:
+    def _report(self, found: RunReport, left: Sequence[str]) -> LoadReport:
         crowd, begin_ns, end_ns = self.run.crowd, self.run.began_ns, self.run.stopped_ns
         calls = calls_between(crowd.history.events, begin_ns, end_ns)
         nodes = {each.node for each in calls}
@@ -142,6 +147,8 @@ class Load:
             *(f"{x.fault}: {x.calls} requests in {duration(x.lasted_s * 1000)}" for x in faults),
             *unmet,
         ]
+        kept = [f"{len(left)}, such as {each}" for each in left[:1]]
+        more = Section("What the load has met", shown), Section("Accounts left in the vault", kept)
         return LoadReport(
             calls=results.total(),
             results=dict(results.most_common()),
@@ -151,7 +158,7 @@ class Load:
             unmet=tuple(unmet),
             skipped_checks=found.skipped_checks,
             violations=found.violations,
-            text=as_text(found, timeline, Section("What the load has met", shown)),
+            text=as_text(found, timeline, *more),
         )
 
 

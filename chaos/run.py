@@ -14,10 +14,11 @@ import json
 import time
 from dataclasses import dataclass, field
 from itertools import pairwise
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from chaos import report as pages
-from chaos import verdict
+from chaos import verdict, witness
 from chaos.checkers import FinalState, audit, progress
 from chaos.clients.client import OutOfPatienceError
 from chaos.clients.crowd import FINAL_FROM, PROBES_FROM, Crowd
@@ -30,12 +31,10 @@ from chaos.plan import made_unavailable
 from chaos.report import Done, RunReport
 from chaos.timeline import MIN_OUTAGE_MS, MS, Timeline, timeline_of
 from chaos.trails import Trails
-from chaos.witness import Testimony
 from quorumvault import VaultError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
-    from pathlib import Path
 
     from chaos.driver import Death, Driver
     from chaos.faults import Fault, Planned, Schedule
@@ -45,6 +44,7 @@ HEAL_S: Final = 120.0
 WAIT_FOR_NODES_S: Final = 180.0
 """How long a fault waits for nodes that start or are being replaced."""
 MAX_LATE_S: Final = 1.0
+FOLLOW_S: Final = 0.5
 SERVED_S: Final = 90.0
 """How long every client may take for two operations after healing, without waits for a lock."""
 LEAST_LIMIT: Final = 6
@@ -53,6 +53,7 @@ NO_WITNESS: Final = (
     "The checks of the key shares did not run, because the nodes keep no witness file: at most the"
     " limit of guesses is evaluated (I1), none without a charge (I2), none after a lock (I3), and"
     " each attempt to one result (I5). The counts in the answers were checked."
+    " 'make up WITNESS=yes' gives a stack such files."
 )
 
 
@@ -122,8 +123,9 @@ class Run:
         """The data center of each node that has been a member."""
         self.final_state = FinalState()
         """The final reads and state hashes, after the run."""
-        self.testimony = Testimony({}, (), {})
+        self.testimony = witness.Testimony({}, (), {})
         """The shares that nodes gave, after the run."""
+        self._has_witness = False
         self.trails = Trails(driver.connection_file, plan.audit_after)
         self.users = Users(driver.connection_file, plan.demand, plan.seconds)
         self.crowd = Crowd(
@@ -164,17 +166,18 @@ class Run:
             began = self.began_ns = time.monotonic_ns()
             self._say("  The clients are working, and the faults begin.")
             following = asyncio.create_task(self.trails.follow())
+            updating = asyncio.create_task(self._keep_nodes_current())
             try:
                 await self._play(began)
                 if until is not None:
                     await until()
+                ended = time.monotonic_ns()
+                healed_s = await self._heal()
             finally:
                 following.cancel()
-            ended = time.monotonic_ns()
-            healed_s = await self._heal()
+                updating.cancel()
             await self._without_faults(self.users.count_guesses())
             self.final_state = await self._final_reads()
-        self.testimony = await asyncio.to_thread(verdict.testimony_of, self._driver)
         self._say("  Checking the answers and the nodes against the rules.")
         await asyncio.to_thread(self._judge)
         return await asyncio.to_thread(self._report, began, ended, healed_s)
@@ -244,10 +247,17 @@ class Run:
             self._update_nodes()
         return seen
 
+    async def _keep_nodes_current(self) -> None:
+        """An operator may replace a node or the authority without a fault of ours."""
+        while True:
+            await asyncio.sleep(FOLLOW_S)
+            self._update_nodes()
+
     def _update_nodes(self) -> None:
         """Use the current members: a new node has another id and address."""
         found = json.loads(self._driver.connection_file.read_text("utf-8"))
         self._names |= {each["node"]: each["dc"] for each in found["endpoints"]}
+        self.crowd.trust(Path(found["ca_file"]).read_text("utf-8"))
         self.crowd.use_nodes({each["node"]: each["url"] for each in found["endpoints"]})
 
     async def _heal(self) -> float:
@@ -293,6 +303,8 @@ class Run:
         return FinalState(reads, tuple(states), frozenset(self._driver.nodes))
 
     def _judge(self) -> None:
+        files = self._driver.witnesses
+        self.testimony, self._has_witness = witness.read(files or ()), files is not None
         history = self.crowd.history.events
         expectations = self.crowd.expectations
         self._violations += verdict.violations(
@@ -309,11 +321,11 @@ class Run:
         self._violations += map(str, found)
         self._violations += verdict.of_nodes(self._deaths, self._driver.logs)
         self._violations += verdict.internal_errors(history)
-        if self._driver.witnesses is not None and not self.testimony.given:
+        if self._has_witness and not self.testimony.given:
             self._violations.append("witness: no node gave a share, so the run proves nothing")
 
     def _skipped_checks(self) -> tuple[str, ...]:
-        skipped = [NO_WITNESS] if self._driver.witnesses is None else []
+        skipped = [] if self._has_witness else [NO_WITNESS]
         if not self._plan.waits_for_locks:
             skipped.append(
                 "The check that an account is locked after its last guess (I3) did not run, because"

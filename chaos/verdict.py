@@ -6,7 +6,6 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
-from chaos import witness
 from chaos.checkers import FinalState, NodeState, judge
 from chaos.clients.expectation import verdict as contradictions
 from node.monitoring.verdict import Silent
@@ -111,8 +110,3 @@ def internal_errors(history: Iterable[Event]) -> list[str]:
         for event in history
         if event.code == "internal"
     ]
-
-
-def testimony_of(driver: Driver) -> Testimony:
-    """The shares that all nodes gave."""
-    return witness.read(driver.witnesses or ())

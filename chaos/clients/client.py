@@ -39,6 +39,7 @@ from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     import random
+    import ssl
     from collections.abc import Mapping
     from uuid import UUID
 
@@ -115,6 +116,7 @@ class Endpoints:
     """The lifetime of a token, in addition to that."""
     down_at: float = 0.0
     """When too few nodes for a quorum were last seen running, in monotonic seconds."""
+    context: ssl.SSLContext | None = None
     _tokens: dict[str, tuple[str, float]] = field(init=False, default_factory=dict)
 
     @classmethod
@@ -144,6 +146,7 @@ class Endpoints:
                 timeout=aiohttp.ClientTimeout(total=request_s),
             ),
             token_age_s=token_age_s,
+            context=context,
         )
 
     async def __aenter__(self) -> Self:
@@ -432,6 +435,11 @@ class Client:
         if not reply.ok:
             raise RefusedError(f"observe at node {node}: {reply.status} {dict(reply.body)}")
         return reply
+
+    async def delete_era(self, era: int) -> None:
+        """Delete the record, which was read in this era."""
+        await self.until_ok("delete", "DELETE", f"/v1/record?era={era}", era=era)
+        self.expect.ended()
 
     @property
     def may_guess(self) -> bool:

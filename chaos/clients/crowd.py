@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, Self
 
@@ -40,6 +40,7 @@ QUIET_S: Final = 10.0
 NEWCOMER_EVERY_S: Final = 2.0
 NEWCOMERS: Final = 200
 """At most, because every account is read through every node at the end."""
+DELETE_S: Final = 20.0
 PROBES_FROM: Final = 1_000
 FINAL_FROM: Final = 5_000
 CANDIDATES: Final = 400
@@ -197,6 +198,11 @@ class Crowd:
                     task = asyncio.create_task(self._probe(probe, node))
                     self._probe_tasks[shard, node] = task
 
+    def trust(self, authorities: str) -> None:
+        """Trust these authorities too, in PEM."""
+        for context in filter(None, (vault.context for vault in self._vaults)):
+            context.load_verify_locations(cadata=authorities)
+
     def stand_back(self, seconds: float) -> None:
         """For this long, send few requests, and do not give up. All answers are still checked."""
         self._quiet_until = self._vault.down_at = time.monotonic() + seconds
@@ -266,6 +272,20 @@ class Crowd:
             OutOfPatienceError: a node did not answer for an account.
         """
         await asyncio.gather(*(self._look(number) for number in range(len(self.shards))))
+
+    async def delete_accounts(self) -> list[str]:
+        """Delete the crowd's records, outside its history; returns the accounts that are left."""
+        left = set(self.records)
+
+        async def delete(vault: Endpoints, account: str) -> None:
+            client = Client(vault, 0, OperationHistory(), random.SystemRandom(), account)
+            await client.delete_era((await client.look(None)).body["era"])
+            left.remove(account)
+
+        with suppress(OSError):  # which includes TimeoutError
+            async with asyncio.timeout(DELETE_S), await Endpoints.connect(self._file) as vault:
+                await asyncio.gather(*(delete(vault, x) for x in left), return_exceptions=True)
+        return sorted(left)
 
     async def _look(self, number: int) -> None:
         account = sorted(self.shards)[number]

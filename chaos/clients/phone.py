@@ -248,9 +248,7 @@ class Phone(Client):
 
     async def delete(self) -> None:
         """Delete the record, check that it is gone, and register again."""
-        era = (await self.observe())["era"]
-        await self.until_ok("delete", "DELETE", f"/v1/record?era={era}", era=era)
-        self.expect.ended()
+        await self.delete_era((await self.observe())["era"])
         await self.observe()
         await self.register(b"right %d" % self.random.getrandbits(32))
 

@@ -37,7 +37,7 @@ from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.text import shell_word
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Mapping
+    from collections.abc import AsyncIterator, Mapping, Sequence
 
     from chaos.docker.network import Cuts
     from cluster.membership.cluster_file import ClusterFile
@@ -46,6 +46,9 @@ NOT_ON_A_STACK: Final = {
     f.Need.NEW_NODE: "it destroys a node's volumes; run 'make replace' yourself, or use LocalVault",
     f.Need.DISPOSABLE_FILES: "it would change a volume of your stack; use LocalVault",
 }
+FOLLOW_S: Final = 1.0
+MAKE_S: Final = 900.0
+"""How long the healing waits for a `make` command, such as a roll of five nodes."""
 CUTS_FOLDER: Final = Path("/run")
 """Only root makes cuts and writes here, everybody can read it, and a boot clears it."""
 
@@ -88,7 +91,6 @@ class ComposeDriver(ContainerDriver):
 
     name = "compose"
     cause_of_signals = "a Docker command"
-    witnesses = None
 
     def __init__(self, stack: RunningStack) -> None:
         super().__init__(stack, stack.connection_file)
@@ -100,6 +102,12 @@ class ComposeDriver(ContainerDriver):
             f"chaos inject --compose {shell_word(stack.folder)} heal"
         )
         """It has the program's path, because sudo does not search a virtual environment."""
+        self._following: asyncio.Task[None] | None = None
+
+    @property
+    def witnesses(self) -> Sequence[Path] | None:
+        """The shares since the start. It blocks, so use it only in a thread."""
+        return asyncio.run(self.stack.take_witnesses())
 
     @property
     def cluster_file(self) -> ClusterFile:
@@ -126,6 +134,37 @@ class ComposeDriver(ContainerDriver):
             for sender, receiver in sorted(cuts):
                 self.faults.add(f.Cut(NodeId(sender), NodeId(receiver)))
         await self._begin_watching()
+        self._following = asyncio.create_task(self._follow_operator())
+
+    async def _follow_operator(self) -> None:
+        """Every `make` command that changes the vault's files starts and ends a container."""
+        while await self._changed.wait():
+            self._changed.clear()
+            with contextlib.suppress(FaultRefusedError, DriverError):  # A node is being made anew.
+                await self.notice_changes(files=True)
+            await asyncio.sleep(FOLLOW_S)
+
+    async def heal(self, timeout_s: float) -> None:
+        """End every fault, let a running `make` command finish, and wait for all nodes."""
+        deadline = time.monotonic() + MAKE_S
+        if self.stack.is_busy():
+            with contextlib.suppress(DriverError):  # The command may be waiting for this.
+                await self._heal_all(f.Heal())
+        while self.stack.is_busy():
+            if time.monotonic() > deadline:
+                raise FaultRefusedError(
+                    f"a 'make' command is still changing the stack after {MAKE_S:g} s: end it"
+                )
+            await asyncio.sleep(POLL_S)
+        await self.notice_changes(files=True)
+        await super().heal(timeout_s)
+
+    async def stop(self) -> None:
+        """Stop following the stack."""
+        if self._following is not None:
+            self._following.cancel()
+            await asyncio.wait([self._following])
+        await super().stop()
 
     def _saved_cuts(self) -> Cuts:
         try:
@@ -162,11 +201,15 @@ class ComposeDriver(ContainerDriver):
                 f"test is using it, run '{self._heal_command}'"
             )
 
-    async def notice_changes(self) -> None:
+    async def notice_changes(self, *, files: bool = False) -> None:
         """Follow what a person or a script has done, such as `make replace` or `make roll`."""
-        for node, container in (await self.stack.refresh()).items():
-            if container.state.running and not self._turns[node].locked():
-                self.faults.end_of_node(node, f.Lasts.UNTIL_START)
+        earlier = {n: self.faults.of_node(n) for n in self.nodes if not self._turns[n].locked()}
+        containers = await self.stack.refresh(files=files)
+        for node, faults in earlier.items():  # A later fault may be newer than these states.
+            for each in faults:
+                is_down = each.fault.lasts is f.Lasts.UNTIL_START
+                if node not in containers or (is_down and containers[node].state.running):
+                    each.end()
         await self._network.set_links()
 
     def require(self, fault: f.Fault) -> None:

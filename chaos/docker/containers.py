@@ -44,6 +44,7 @@ class State(Struct, frozen=True, rename="pascal"):
 class _Config(Struct, frozen=True, rename="pascal"):
     labels: dict[str, str]
     cmd: list[str] | None = None
+    env: list[str] | None = None
 
 
 class _NetworkSettings(Struct, frozen=True, rename="pascal"):

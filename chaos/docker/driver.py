@@ -112,6 +112,8 @@ class ContainerDriver:
         self._deaths: list[Death] = []
         self._events: asyncio.subprocess.Process | None = None
         self._watch: asyncio.Task[None] | None = None
+        self._changed = asyncio.Event()
+        """Set when any container of the project starts, gets a signal or ends."""
 
     def _remember(self, cuts: Cuts) -> None:
         """Keep the cuts for a later command, if the containers outlive this one."""
@@ -159,6 +161,7 @@ class ContainerDriver:
         asked_for: dict[int, set[int]] = defaultdict(set)
         async for line in events.stdout:
             event = msgspec.json.decode(line, type=_Event)
+            self._changed.set()
             if (node := self._stack.node(event.name)) is None:
                 continue
             if event.signal:

@@ -89,8 +89,9 @@ class ContainerNetwork:
                 return
             self.applied |= cuts
             self._remember(self.applied)
+            of_cuts = [(cut, rule) for cut in sorted(cuts) for rule in self._rules(*cut)]
             for node, container in (await self._stack.inspect_all()).items():
-                rules = [rule for cut in sorted(cuts) if node in cut for rule in self._rules(*cut)]
+                rules = [rule for cut, rule in of_cuts if node in cut]
                 await self._replace_rules(container, rules)
             self.applied = cuts
             self._remember(cuts)

@@ -6,10 +6,14 @@ trying has services named node-1 to node-5 and a ceremony; a site of a real vaul
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import fcntl
 import json
 import os
 import re
 import shutil
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
@@ -28,13 +32,13 @@ from quorumvault_engines.durable_file import replace_file
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
-    from pathlib import Path
 
     from chaos.docker.containers import Container
 
 DEFAULT_PROJECT: Final = "quorumvault"
 CEREMONY: Final = "/root/ceremony"
 """Where every node's container has the volume `ceremony`."""
+WITNESS_VARIABLE: Final = "QUORUMVAULT_WITNESS_FILE"
 _PROJECT: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 _NAME_IN_ENV_FILE: Final = re.compile(
     r"""^\s*(?:export\s+)?COMPOSE_PROJECT_NAME\s*=[ \t]*['"]?([^\s'"]*)""", re.MULTILINE
@@ -92,13 +96,39 @@ class RunningStack(Containers):
         self.control: str | None = None
         """The socket that takes commands, for the connection file."""
         self.container_ids: frozenset[str] = frozenset()
+        self._witness_files: set[str] = set()
+        """The settings that any node has had so far; empty text for none."""
+        self._turn = asyncio.Lock()
 
     def log(self, node: int) -> Path:
         """The log of a node, at the place where a demo has it."""
         return self.root / f"node-{node}" / "node.log"
 
-    async def refresh(self) -> dict[int, Container]:
-        """Return the container of each node, and read the vault's files again if one is new.
+    def is_busy(self) -> bool:
+        """Whether a `make` command holds the stack's lock (deploy/stackctl/stack.py)."""
+        lock = Path(f"/tmp/quorumvault-{self.project}.lock")  # noqa: S108 - only read
+        with contextlib.suppress(FileNotFoundError), lock.open("rb") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return True
+        return False
+
+    async def take_witnesses(self) -> list[Path] | None:
+        """Copy each seat's shares since `logs_since`; None unless all nodes have recorded them."""
+        inside, *others = self._witness_files
+        if others or not inside:
+            return None
+        copies = [self.root / f"witness-{seat}.jsonl" for seat in SEATS]
+        for seat, copy in zip(SEATS, copies, strict=True):
+            await run(["docker", "cp", f"{self.project}-node-{seat}:{inside}", str(copy)])
+            *lines, _unfinished = copy.read_bytes().split(b"\n")
+            new = (each for each in lines if json.loads(each)["t_ns"] >= self.logs_since * 1e9)
+            copy.write_bytes(b"\n".join(new))
+        return copies
+
+    async def refresh(self, *, files: bool = False) -> dict[int, Container]:
+        """Return the container of each node. Read the vault's files if asked, or if one is new.
 
         Raises:
             FaultRefusedError: the project is no complete stack of this folder.
@@ -109,9 +139,14 @@ class RunningStack(Containers):
         by_seat = {seat: services[f"node-{seat}"] for seat in SEATS}
         words = (services["wan"].config.cmd or []) if "wan" in services else []
         self.wan = words[1] if words[:1] == ["--profile"] else "none"
-        if (ids := frozenset(each.id for each in by_seat.values())) != self.container_ids:
-            await self._copy_files(by_seat[1])
-            self.container_ids = ids
+        for each in by_seat.values():
+            variables = dict(text.partition("=")[::2] for text in each.config.env or ())
+            self._witness_files.add(variables.get(WITNESS_VARIABLE, ""))
+        ids = frozenset(each.id for each in by_seat.values())
+        async with self._turn:
+            if files or ids != self.container_ids:
+                await self._copy_files(by_seat[1])
+                self.container_ids = ids
         return {node: by_seat[seat] for node, seat in self.seats.items()}
 
     def _require_stack(self, services: Mapping[str | None, Container]) -> None:
@@ -136,9 +171,9 @@ class RunningStack(Containers):
 
     async def _copy_files(self, container: Container) -> None:
         """Docker can copy from a container that is stopped, too. The recovery words stay there."""
-        clients, cluster = self.root / "clients", self.root / "cluster.json"
+        clients, new, cluster = (self.root / x for x in ("clients", "new", "cluster.json"))
         try:
-            await run(["docker", "cp", f"{container.id}:{CEREMONY}/clients/.", str(clients)])
+            await run(["docker", "cp", f"{container.id}:{CEREMONY}/clients/.", str(new)])
             await run(
                 ["docker", "cp", f"{container.id}:{CEREMONY}/cluster/cluster.json", str(cluster)]
             )
@@ -147,6 +182,8 @@ class RunningStack(Containers):
                 f"the keys of the stack {self.project!r} cannot be read from its volume 'ceremony':"
                 f" run 'make up' ({error})"
             ) from error
+        for file in list(filter(Path.is_file, new.rglob("*"))):  # Clients may be reading them.
+            os.renames(file, clients / file.relative_to(new))
         self.cluster_file = load(cluster)
         self.seats = {each.id: each.seat for each in self.cluster_file.nodes}
         self.net = self.cluster_file.nodes[0].peer.rsplit(".", 2)[0]

@@ -66,6 +66,13 @@ class BreakableVault(RunningVault):
         """The ids of the five nodes, whether they run or not. A replacement has a new id."""
         return [each.node for each in connection.read(self.connection_file).endpoints]
 
+    def seat(self, node: int) -> int:
+        """Return the seat of a node, from 1 to 5. A replacement has the seat of the old node."""
+        for each in connection.read(self.connection_file).endpoints:
+            if each.node == node:
+                return each.seat
+        raise DemoError(f"there is no node {node!r}; the nodes are {self.nodes}", "refused")
+
     @property
     def logs(self) -> list[Path]:
         """The log of each node, also of replaced ones. `close` deletes these files."""
@@ -135,8 +142,8 @@ class BreakableVault(RunningVault):
 
         At the end of the block, it keeps each fault that is still in force until the fault has
         lasted 5 s and a call has met it, for at most 10 s. Then it heals the vault, and waits until
-        the vault is healthy and every user was served. If the block raises an exception, the load
-        just stops.
+        the vault is healthy and every user was served. If no rule was broken, it deletes its
+        accounts. If the block raises an exception, the load just stops.
 
         Raises:
             RuleBroken: the report, which names each rule that the vault has broken.

@@ -10,6 +10,8 @@ import re
 import signal
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from typer.testing import CliRunner
@@ -35,21 +37,33 @@ from tests.support.deploy.compose_stack import (
 )
 from tests.support.docs.pages import blocks
 from tests.support.system import fault_effects as effects
-from tests.support.system.known_bug import LEADER_FORGETS, patched_cluster
+from tests.support.system.known_bug import LEADER_FORGETS, SHARE_BEFORE_CHARGE, patched_cluster
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.gate, pytest.mark.timeout(3600)]
 
 REFUSED = unsupported(NEVER | NOT_ON_A_STACK)
 CHECKS = effects.checks_for(KINDS.keys() - REFUSED)
-(FIRST_TEST,), *_ = blocks("docs/apps/chaos-tests.md").values()
+MANUAL = blocks("docs/apps/chaos-tests.md")
+(FIRST_TEST,), *_ = MANUAL.values()
+ALL_CHECKS = dict(re.findall(r"(\w+)=(\S+)", MANUAL["Break the Compose stack"][0].splitlines()[0]))
+"""The settings of the manual's `make up`."""
+MAINTENANCE = (
+    ("replace", (), {"SEAT": "4", "CONFIRM": "yes"}),
+    ("renew", (), {}),
+    *(("rotate-authority", (step,), {}) for step in ("next", "switch", "finish")),
+)
 WHERE_IS_CLUSTER = "import cluster; print(*cluster.__path__)"
-TEST_OF_THE_LEADER = """
+TEST_OF_PARTITIONS = """
+import time
+
 pytest_plugins = ["quorumvault.testing"]
 
-def test_elections(compose_vault):
+def test_partitions(compose_vault):
     with compose_vault.load():
-        compose_vault.partition([compose_vault.leader("alice")])
+        for side in ([compose_vault.leader("alice")], [1, 2], [3, 4], [5, 1]):
+            compose_vault.partition(side)
+            time.sleep(10)
 """
 KILLED_TEST = """
 pytest_plugins = ["quorumvault.testing"]
@@ -260,24 +274,67 @@ def test_a_load_passes_with_new_ids_old_errors_and_a_wan_and_spares_other_accoun
     kept(stack)
 
 
+def make_anew(stack, image):
+    """The tests from here on replace the stack with that of the manual's chapter."""
+    stack.close()
+    stack.image = stack.environment["PREBUILT"] = image
+    stack.check_out()
+    (stack.deploy / "docker-compose.override.yml").unlink()
+    stack.must("up", MONITORING="no", **ALL_CHECKS)
+
+
+def test_a_load_runs_all_checks_follows_maintenance_and_deletes_only_its_accounts(stack):
+    make_anew(stack, stack.image)
+    with vault(stack) as keeper:
+        keeper.register(KEEPERS_PASSWORD, KEEPERS_KEY)
+    with ComposeVault(stack.deploy) as broken, ThreadPoolExecutor() as pool:
+        with broken.load() as load:
+            began = time.monotonic()
+            for command, words, variables in MAINTENANCE:
+                print(f"{time.monotonic() - began:.0f} s: make", command, *words)  # noqa: T201
+                stack.must(command, *words, **variables)
+            print(f"{time.monotonic() - began:.0f} s: make roll")  # noqa: T201
+            before = processes(stack)
+            roll = pool.submit(stack.must, "roll")  # It outlasts the block.
+            wait_until(lambda: roll.done() or not stack.all_ready(), "the roll begins", READY_S)
+        roll.result()
+        print(load.report)  # noqa: T201 - the outages, for a run with -s on an idle machine
+        assert {*before.splitlines()}.isdisjoint(processes(stack).splitlines())
+        assert [broken.seat(node) for node in broken.nodes] == [1, 2, 3, 4, 5]
+        assert broken.seat(6) == 4
+    assert load.report.skipped_checks == ()
+    assert load.report.text.splitlines()[0].endswith(": no rule was broken")
+    assert load.report.results["locked"] > 0
+    seed = re.search(r"seed (\d+)", load.report.text)[1]
+    for name in ("phone-0", "phone-5", "probed-0", "newcomer-0"):
+        with vault(stack, account=f"load-{seed}-{name}") as deleted:
+            assert deleted.status().state == "none"
+    kept(stack)
+
+
 @pytest.mark.search
-def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(stack, tmp_path):
-    """It replaces the stack with one that the bug spoils, so this test comes last."""
-    image, name = f"{stack.image}-bug", f"{stack.project}-bug"
-    place = docker("run", "--rm", "--entrypoint=python", stack.image, "-c", WHERE_IS_CLUSTER)
-    docker("create", f"--name={name}", stack.image)
+@pytest.mark.parametrize(
+    ("bug", "rule"),
+    [(LEADER_FORGETS, r"\bI[1-8]\b"), (SHARE_BEFORE_CHARGE, r"\bI2: [^\n]* got a share")],
+    ids=["leader", "shares"],
+)
+def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(stack, tmp_path, bug, rule):
+    honest, name = stack.image, f"{stack.project}-bug"
+    place = docker("run", "--rm", "--entrypoint=python", honest, "-c", WHERE_IS_CLUSTER)
+    docker("create", f"--name={name}", honest)
     try:
-        docker("cp", f"{patched_cluster(tmp_path, LEADER_FORGETS)}/.", f"{name}:{place.strip()}")
-        docker("commit", name, image)
+        docker("cp", f"{patched_cluster(tmp_path, bug)}/.", f"{name}:{place.strip()}")
+        docker("commit", name, f"{honest}-bug")
     finally:
         docker("rm", "--volumes", name)
-    stack.close()
-    stack.image = image
-    stack.check_out()
-    stack.compose("up", "-d")
-    with users_pytest(stack, tmp_path, TEST_OF_THE_LEADER) as run:
+    try:
+        make_anew(stack, f"{honest}-bug")
+    finally:
+        stack.image = honest
+    with users_pytest(stack, tmp_path, TEST_OF_PARTITIONS) as run:
         said = run.communicate()[0]
     print(said)  # noqa: T201 - shown if the test fails
     assert "RuleBroken" in said
-    assert re.search(r"Violations of the rules.*\bI[1-8]\b", said, re.DOTALL)
+    assert re.search(f"Violations of the rules.*{rule}", said, re.DOTALL)
+    assert "Accounts left in the vault" in said
     assert "Faults of the Compose stack" in said

@@ -10,6 +10,7 @@ from contextlib import nullcontext
 from types import SimpleNamespace
 
 import aiohttp
+import jwt
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
@@ -50,6 +51,31 @@ async def test_a_phone_gives_up_only_if_a_quorum_was_running(tmp_path, down, out
         refusal = await phone.send(5, "observe", "GET", "/v1/record")
         with outcome:
             await phone._may_go_on("observe", refusal, began)
+
+
+@pytest.mark.parametrize("trouble", ["refused", "retryable", "garbage"])
+async def test_accounts_that_cannot_be_deleted_are_named_in_time(tmp_path, monkeypatch, trouble):
+    deleted = []
+
+    async def serve(request):
+        token = request.headers["Authorization"].split()[1]
+        account = jwt.decode(token, options={"verify_signature": False})["sub"]
+        if account == "stuck":
+            problem = {"code": "no-quorum", "retryable": trouble == "retryable"}
+            return web.json_response([] if trouble == "garbage" else problem, status=503)
+        if request.method == "DELETE":
+            deleted.append((account, request.query["era"]))
+        return web.json_response({"era": 7, "pending": None})
+
+    crowd = Crowd(tmp_path, count=0, seed=0, shards=1, limit=10)
+    crowd.records = {"stuck": b"", "plain": b""}
+    monkeypatch.setattr("chaos.clients.crowd.DELETE_S", 1.0)
+    async with RawTestServer(serve) as server, aiohttp.ClientSession() as session:
+        urls = {1: f"http://127.0.0.1:{server.port}"}
+        vault = Endpoints("vault", uuid.uuid4(), 10, urls, "app", "EdDSA", KEY, session)
+        monkeypatch.setattr(Endpoints, "connect", lambda _: asyncio.sleep(0, vault))
+        assert await crowd.delete_accounts() == ["stuck"]
+    assert (deleted, crowd.history.events) == ([("plain", "7")], [])
 
 
 class Waiting(Phone):

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 
 import pytest
 from typer.testing import CliRunner
 
-from chaos.docker.running_stack import project_of
+from chaos.docker.running_stack import RunningStack, project_of
 from chaos.driver import FaultRefusedError
 from quorumvault.cli import app
 from quorumvault.cli.exits import Exit
 from quorumvault.testing import ComposeVault, DemoError
 from stackctl import env_file
+from stackctl.stack import lock_file
 from tests.support import ROOT
 
 
@@ -68,6 +70,18 @@ def test_a_machine_without_docker_is_refused(deploy, monkeypatch):
     (deploy / "docker").write_text("#!/bin/sh\nexit 1\n")
     (deploy / "docker").chmod(0o755)
     assert "systemctl start docker" in refusal("--compose", deploy, "heal")
+
+
+def test_a_stack_is_busy_while_make_holds_its_lock(deploy):
+    stack = RunningStack(deploy, deploy, f"test-lock-{os.getpid()}")
+    assert not stack.is_busy()
+    try:
+        with lock_file(stack.project).open("w") as held:
+            assert not stack.is_busy()
+            fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            assert stack.is_busy()
+    finally:
+        lock_file(stack.project).unlink()
 
 
 def test_the_command_needs_exactly_one_vault(deploy, monkeypatch):

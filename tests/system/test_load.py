@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import threading
 import time
 import warnings
@@ -12,7 +13,7 @@ from itertools import pairwise
 import pytest
 
 from chaos.notation import read_schedule
-from quorumvault import VaultError
+from quorumvault import Vault, VaultError
 from quorumvault.testing import DemoError, LocalVault, RuleBroken
 from tests.support.system.known_bug import LEADER_FORGETS, command_with_bug
 from tests.support.waiting import wait_until
@@ -48,6 +49,15 @@ class TestReport:
         assert report.calls == sum(report.results.values()) > report.results["ok"] > 0
         assert 0 < report.longest_gap_s < 60
         assert report.violations == ()
+        assert report.text.splitlines()[0].endswith("but some checks did not run")
+        seed = re.search(r"seed (\d+)", report.text)[1]
+        with Vault.from_connection(
+            vault.connection_file, f"load-{seed}-phone-1", state_file=None
+        ) as phone:
+            assert phone.status().state == "none"
+        assert vault.seat(2) == 2
+        with pytest.raises(DemoError, match="there is no node 6"):
+            vault.seat(6)
         assert [each.partition(" did not")[0] for each in report.skipped_checks] == [
             "The check that an account is locked after its last guess (I3)"
         ]

@@ -9,6 +9,8 @@ from pathlib import Path
 from tests.support import ROOT
 from tools import bugbank
 
+SHARE_BEFORE_CHARGE = "01"
+"""No answer shows this bug. The witness files show it when a node cannot charge a guess."""
 LEADER_FORGETS = "04"
 """A new leader starts with empty lists of attempts. Only an election shows this."""
 
