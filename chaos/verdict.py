@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Final
 
-from chaos.checkers import FinalState, NodeState, judge
+from chaos.checkers import FinalState, NodeState, budget, judge
 from chaos.clients.expectation import verdict as contradictions
 from node.monitoring.verdict import Silent
 from quorumvault.admin.client import AdminClient
@@ -78,10 +78,9 @@ def violations(
 
     The history lacks the `unrecorded` registrations, so their shares are only counted (I1).
     """
-    found = [
-        str(each) for each in judge(history, testimony.without(unrecorded), final_state, limit)
-    ]
-    return found + contradictions(expectations, testimony, limit)
+    found = judge(history, testimony.without(unrecorded), final_state, limit)
+    found += [each for each in budget.ledgers(testimony, limit) if each not in found]
+    return [*map(str, found), *contradictions(expectations, testimony, limit)]
 
 
 def of_nodes(deaths: Iterable[Death], logs: Mapping[int, Path]) -> list[str]:

@@ -30,7 +30,7 @@ def check(operations: Sequence[Operation], testimony: Testimony, limit: int) -> 
     """Find shares and evaluations that the rules do not allow."""
     return [
         *_evaluated(testimony, limit),
-        *_ledgers(testimony, limit),
+        *ledgers(testimony, limit),
         *_unasked(operations, testimony),
         *_unproven(operations, testimony),
     ]
@@ -49,7 +49,7 @@ def _evaluated(testimony: Testimony, limit: int) -> list[Violation]:
     ]
 
 
-def _ledgers(testimony: Testimony, limit: int) -> list[Violation]:
+def ledgers(testimony: Testimony, limit: int) -> list[Violation]:
     """Find seats that gave shares for more than `limit` attempts between two proofs."""
     given: dict[tuple[str, int, int], set[str]] = defaultdict(set)
     for attempt, seats in testimony.given.items():

@@ -54,16 +54,29 @@ MAINTENANCE = (
     *(("rotate-authority", (step,), {}) for step in ("next", "switch", "finish")),
 )
 WHERE_IS_CLUSTER = "import cluster; print(*cluster.__path__)"
-TEST_OF_PARTITIONS = """
-import time
+TEST_OF_THE_LEADER = """
+pytest_plugins = ["quorumvault.testing"]
+
+def test_elections(compose_vault):
+    with compose_vault.load():
+        compose_vault.partition([compose_vault.leader("alice")])
+"""
+TEST_OF_THE_SHARES = """
+from concurrent.futures import ThreadPoolExecutor
 
 pytest_plugins = ["quorumvault.testing"]
 
-def test_partitions(compose_vault):
-    with compose_vault.load():
-        for side in ([compose_vault.leader("alice")], [1, 2], [3, 4], [5, 1]):
-            compose_vault.partition(side)
-            time.sleep(10)
+def test_guesses_at_a_node_that_reaches_all_but_the_leader(compose_vault):
+    vault, quick = compose_vault, {"hazmat_identity_ksf": True}
+    vault.client("alice", **quick).register("right")
+    with vault.load():
+        leader = vault.leader("alice")
+        entry, *others = set(vault.nodes) - {leader}
+        phones = [vault.client("alice", node=entry, timeout_s=10, **quick) for _ in range(16)]
+        vault.partition([leader, *others], [entry, *others])
+        with ThreadPoolExecutor(len(phones)) as pool:
+            for phone in phones:
+                pool.submit(phone.recover, "wrong")
 """
 KILLED_TEST = """
 pytest_plugins = ["quorumvault.testing"]
@@ -314,11 +327,16 @@ def test_a_load_runs_all_checks_follows_maintenance_and_deletes_only_its_account
 
 @pytest.mark.search
 @pytest.mark.parametrize(
-    ("bug", "rule"),
-    [(LEADER_FORGETS, r"\bI[1-8]\b"), (SHARE_BEFORE_CHARGE, r"\bI2: [^\n]* got a share")],
+    ("bug", "test", "rule"),
+    [
+        (LEADER_FORGETS, TEST_OF_THE_LEADER, r"\bI[1-8]\b"),
+        (SHARE_BEFORE_CHARGE, TEST_OF_THE_SHARES, r"\bI1\b[^\n]*seat \d gave shares for"),
+    ],
     ids=["leader", "shares"],
 )
-def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(stack, tmp_path, bug, rule):
+def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(
+    stack, tmp_path, bug, test, rule
+):
     honest, name = stack.image, f"{stack.project}-bug"
     place = docker("run", "--rm", "--entrypoint=python", honest, "-c", WHERE_IS_CLUSTER)
     docker("create", f"--name={name}", honest)
@@ -331,7 +349,7 @@ def test_a_known_bug_in_the_image_fails_the_test_and_its_rule_is_named(stack, tm
         make_anew(stack, f"{honest}-bug")
     finally:
         stack.image = honest
-    with users_pytest(stack, tmp_path, TEST_OF_PARTITIONS) as run:
+    with users_pytest(stack, tmp_path, test) as run:
         said = run.communicate()[0]
     print(said)  # noqa: T201 - shown if the test fails
     assert "RuleBroken" in said

@@ -5,11 +5,14 @@ import pytest
 from typer.testing import CliRunner
 
 from chaos import faults as f
+from chaos.checkers import FinalState
 from chaos.fault_text import describe
 from chaos.page.document import as_html
 from chaos.report import Done, RunReport, as_json, as_page, as_text
 from chaos.scenarios import SCENARIOS
 from chaos.timeline import Lane, NodeSpan, Span, Timeline
+from chaos.verdict import violations
+from chaos.witness import WitnessedAttempt, gathered
 from quorumvault.cli import app
 from tests.support.browser import chromium
 
@@ -115,3 +118,11 @@ def test_the_whole_chart_fits_every_screen_and_labels_its_faults(tmp_path):
         page.keyboard.press("Tab")
         page.keyboard.press("Enter")
         assert "0:00 to 0:09: no answer, 9.0 s" in page.locator("details").inner_text()
+
+
+@pytest.mark.parametrize(("attempts", "count"), [(6, 0), (7, 1)])
+@pytest.mark.parametrize("unrecorded", [(), ("ab",)])
+def test_each_seat_keeps_the_limit_also_for_accounts_outside_the_load(attempts, count, unrecorded):
+    shares = gathered((WitnessedAttempt("ab", 0, f"{n:02x}"), 2) for n in range(attempts))
+    found = violations([], shares, FinalState(), [], 6, unrecorded)
+    assert sum("seat 2 gave shares for 7 attempts" in each for each in found) == count
