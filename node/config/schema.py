@@ -40,7 +40,7 @@ DEFAULT_MAP_BYTES: Final = 64 << 30
 class AuditSettings(Struct, frozen=True, forbid_unknown_fields=True):
     """The table `[audit]`. Only size limits the trail, so that a wrong clock cannot erase it."""
 
-    max_mib: Annotated[int, Meta(ge=1, le=1 << 20)] = 1024
+    max_mib: Annotated[int, Meta(ge=1, le=1 << 20)] = 2048
     """The size in MiB above which the oldest lines of the audit trail are removed."""
 
 
