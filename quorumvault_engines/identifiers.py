@@ -6,7 +6,6 @@ have 32 bytes; `cluster_id` is a UUID and is used as its 16 bytes.
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Final
 
 from quorumvault_engines._engines import enc_sha256, hmac_sha256
@@ -24,7 +23,6 @@ SIGNATURE_BYTES: Final = 64
 PROOF_BOX_BYTES: Final = 61
 MAX_WRAPPED_KEY_BYTES: Final = 1024
 PROBE_ISSUER: Final = "quorumvault-probe"
-_PROBE_ACCOUNT: Final = re.compile(r"probe-[0-9a-f]{16}")
 
 
 def record_id(record_key: bytes, cluster_id: UUID, iss: str, sub: str) -> bytes:
@@ -43,9 +41,12 @@ def account_hash(key: bytes, sub: str) -> bytes:
     return hmac_sha256(key, sub.encode())[:16]
 
 
-def is_probe(iss: str, sub: str) -> bool:
-    """Whether a token is of the probe's own tenant, or has a name that the probe makes up."""
-    return iss == PROBE_ISSUER or _PROBE_ACCOUNT.fullmatch(sub) is not None
+def is_probe(tenant: str, sub: str) -> bool:
+    """Whether an account is a probe's. An app's users may choose their names, so none of them is.
+
+    The probe of the demo and of the Compose stack has no tenant of its own.
+    """
+    return tenant == PROBE_ISSUER or (tenant == "demo" and sub.startswith("probe-"))
 
 
 def shard_of(record: bytes, shards: int) -> int:

@@ -89,6 +89,11 @@ def _by_issuer(tenants: Sequence[Tenant]) -> dict[str, list[Tenant]]:
     return found
 
 
+def _signed_part(token: str) -> str:
+    """The header and the claims. Whoever has a token can often respell its signature."""
+    return token.rpartition(".")[0]
+
+
 def _refused(claim: str, cause: str, step: str, error: str | None = "invalid_token") -> Problem:
     return Problem(Code.TOKEN, f"{claim}: {cause}; {step}", bearer_error=error)
 
@@ -219,7 +224,7 @@ class Tokens:
             sub=sub,
             limits=tenant.limits,
             issuer=str(claims["iss"]),
-            token_digest=self._digest(tenant.name, token).hex(),
+            token_digest=self._digest(tenant.name, _signed_part(token)).hex(),
             auth_time=auth_time,
             auth_time_claim=".".join(rules.auth_time),
             scopes=_scopes(claims, rules),
@@ -261,7 +266,7 @@ class Tokens:
             for tenant, key in self._keys_of_issuer(tenants)
             if kid is None or key.kid in (None, kid)
         ]
-        signed = token.rpartition(".")[0].encode()
+        signed = _signed_part(token).encode()
         for tenant, key in keys:
             if key.alg == alg and key.verifies(signed, parsed["signature"]):
                 return tenant, key

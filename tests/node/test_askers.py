@@ -28,7 +28,18 @@ async def test_the_asker_has_the_tokens_facts_and_a_digest_that_the_tenant_knows
         status, *_ = await ApiClient(vault, session).ask(*DELETE, token=token)
     (asker,) = vault.nodes[1].host.asked.values()
     assert (status, asker.issuer, asker.auth_time) == (200, "demo", auth_time)
-    assert asker.token_digest == account_hash(account_key(RECORD_KEY, CLUSTER_ID, "demo"), token)
+    key, signed = account_key(RECORD_KEY, CLUSTER_ID, "demo"), token.rpartition(".")[0]
+    assert asker.token_digest == account_hash(key, signed)
+
+
+async def test_another_spelling_of_the_signature_has_the_same_digest(vault):
+    token = vault.token(time.time())
+    asked, digests = vault.nodes[1].host.asked, []
+    async with listening(vault) as session:
+        for each in (token, f"{token}=="):
+            await ApiClient(vault, session).ask(*DELETE, token=each)
+            digests.append(asked.popitem()[1].token_digest)
+    assert digests[0] == digests[1]
 
 
 @pytest.mark.parametrize(
@@ -55,18 +66,20 @@ async def test_a_caller_who_hangs_up_is_known(vault):
 
 
 @pytest.mark.parametrize(
-    ("issuer", "name", "is_marked"),
+    ("tenant", "issuer", "name", "is_marked"),
     [
-        ("quorumvault-probe", "probe-nightly", True),
-        ("demo", account_name(None), True),
-        ("demo", "probe-lover@example.com", False),
-        ("demo", account_name(None) + "\n", False),
+        ("quorumvault-probe", "quorumvault-probe", "drill-1", True),
+        ("demo", "demo", account_name(None), True),
+        ("demo", "demo", "probe-nightly", True),
+        ("demo", "demo", "alice", False),
+        ("shop", "shop", account_name(None), False),
+        ("shop", "quorumvault-probe", "probe-nightly", False),
     ],
-    ids=range(4),
+    ids=range(6),
 )
-async def test_only_the_probes_proofs_are_marked(vault, issuer, name, is_marked):
+async def test_only_the_probes_proofs_are_marked(vault, tenant, issuer, name, is_marked):
     phone = DirectPhone(vault, name)
-    phone.caller = replace(phone.caller, issuer=issuer)
+    phone.caller = replace(phone.caller, tenant=tenant, issuer=issuer)
     await phone.register()
     await phone.recover()
     marks = [command.sign_in for command, _ in vault.log.sent[-2:]]
