@@ -281,8 +281,7 @@ class ContainerDriver:
                 await self._plug(node)
                 return "restored"
             case f.HsmGone(node):
-                await self._stack.move_tokens(node, hidden=True)
-                self._tokenless.add(node)
+                await self._hsm_gone(node)
                 return "token directory removed"
             case f.HsmBack(node):
                 await self._hsm_back(node)
@@ -381,6 +380,11 @@ class ContainerDriver:
     async def _plug(self, node: int) -> None:
         if not self._stack.is_plugged(await self._stack.inspect(node)):
             await self._stack.plug(node)
+
+    async def _hsm_gone(self, node: int) -> None:
+        if node not in self._tokenless:
+            await self._stack.move_tokens(node, hidden=True)
+            self._tokenless.add(node)
 
     async def _hsm_back(self, node: int) -> None:
         if node in self._tokenless:
