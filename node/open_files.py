@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster.storage.data_dir import IDENTITY_NAME, LOCK_NAME
+from cluster.storage.format import LOCK_FILE
 from cluster.storage.open_file import OpenFile
 from node.audit.database import DIRECTORY_NAME, FILE_NAME
 
@@ -27,7 +28,7 @@ class OpenFiles:
     def __init__(self, opened: OpenedNode) -> None:
         folder, store = opened.directory.path, opened.store.file
         self._data = [store]
-        others = [store.path.with_name("lock.mdb")]
+        others = [store.path.with_name(LOCK_FILE)]
         if opened.trail is not None:
             names = (FILE_NAME, f"{FILE_NAME}-wal")
             self._data += [OpenFile(folder / DIRECTORY_NAME / name) for name in names]

@@ -32,8 +32,7 @@ MAGIC: Final = b"quorumvault-store"
 DATA_FILE: Final = "data.mdb"
 LOCK_FILE: Final = "lock.mdb"
 LOCK_BYTES: Final = 8192
-"""The size that LMDB gives its lock file."""
-"""LMDB defines this name."""
+"""LMDB defines these names, and this size of its lock file."""
 MAC_BYTES: Final = 16
 STATE_KEY_BYTES: Final = 32
 
