@@ -6,6 +6,7 @@ Usage: python3 sign_in.py SETTINGS.json
 import json
 import sys
 from base64 import b64encode
+from http.client import HTTPException
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.parse import quote_plus, urlencode
@@ -22,28 +23,27 @@ def ask(url: str, form: dict[str, str], basic: str = "") -> dict[str, str]:
         with urlopen(request, timeout=15) as answer:  # noqa: S310
             return dict(json.load(answer))
     except HTTPError as refusal:
-        if refusal.headers.get_content_type() != "application/json":
+        try:
+            return dict(json.load(refusal))
+        except ValueError:
             return {"error": f"HTTP {refusal.code}"}
-        return dict(json.load(refusal))
 
 
 def sign_in(form: dict[str, str]) -> str:
-    """Send the client's secret by HTTP Basic (RFC 6749, 2.3.1), or else in the form."""
-    url, answer = form.pop("token_url"), {}
+    """Send the client's secret in the form, or else by HTTP Basic (RFC 6749, 2.3.1)."""
+    url = form.pop("token_url")
     if not url.startswith("https://"):
         sys.exit("token_url must begin with https://, because the request has a password")
-    if "client_secret" in form:
-        client = f"{quote_plus(form['client_id'])}:{quote_plus(form['client_secret'])}"
-        rest = {name: form[name] for name in form.keys() - {"client_id", "client_secret"}}
-        answer = ask(url, rest, b64encode(client.encode()).decode())
-    # A wrong password is not sent twice, because the issuer counts it.
-    if "access_token" not in answer and answer.get("error") != "invalid_grant":
-        answer = ask(url, form)
+    answer = ask(url, form)
+    # After any other error, the issuer may have counted a wrong password.
+    if answer.get("error") == "invalid_client" and "client_secret" in form:
+        client = ":".join(quote_plus(form.pop(name)) for name in ("client_id", "client_secret"))
+        answer = ask(url, form, b64encode(client.encode()).decode())
     return answer.get("access_token") or sys.exit(f"the issuer refuses: {answer.get('error')}")
 
 
 try:
     (settings,) = sys.argv[1:]
     sys.stdout.write(sign_in(dict(json.loads(Path(settings).read_bytes()))))
-except (OSError, ValueError, TypeError, KeyError) as error:
+except (OSError, HTTPException, ValueError, TypeError, KeyError) as error:
     sys.exit(f"{type(error).__name__}: {error}; check the settings file and its token_url")
