@@ -15,6 +15,7 @@ nav:
       - start/quickstart.md
       - start/concepts.md
       - start/limits.md
+      - start/tested.md
       - repository/THREAT_MODEL.md
       - start/*
       - repository/SECURITY.md
@@ -26,7 +27,6 @@ nav:
       - apps/typescript.md
       - apps/kotlin.md
       - apps/swift.md
-      - apps/passwords.md
       - apps/tokens.md
       - apps/chaos-tests.md
       - apps/*
@@ -53,6 +53,7 @@ nav:
           - runbooks/*
       - operate/replace.md
       - operate/disaster-recovery.md
+      - operate/split-vault.md
       - operate/upgrade.md
       - operate/configure.md
       - operate/certificates.md

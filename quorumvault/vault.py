@@ -174,7 +174,7 @@ class AsyncVault:
         hazmat_identity_ksf: skip Argon2. Use it only in tests, because an attacker with the data of
             three data centers could then guess the password offline.
         nfd_guess: retry a wrong password in the Unicode form NFD, which costs a second guess. Only
-            a vault that had clients of version 0.1.0 needs this retry (docs/apps/passwords.md).
+            a vault that had clients of version 0.1.0 needs this retry (docs/apps/sdks.md).
         signing_keys: the public keys of the five seats, seat 1 first, as bytes or as the text of
             the connection file. Without them, whoever has the vault's TLS keys can pose as the
             vault during a registration, and then guess that password offline.
@@ -394,7 +394,7 @@ class AsyncVault:
         A call that finishes an interrupted one can leave newer guesses counted, and logs a warning.
 
         A wrong password that has two Unicode forms may cost two guesses. The second form is tried
-        only if at least three guesses remain (docs/apps/passwords.md).
+        only if at least three guesses remain (docs/apps/sdks.md).
 
         Raises:
             WrongPassword, SignInRequired, LastGuesses, DeviceError.

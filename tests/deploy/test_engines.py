@@ -191,7 +191,7 @@ def test_a_site_is_installed_from_a_saved_image(clone):
     engine, files = clone.engine, clone.engine.folder / "coordinator"
     files.mkdir()
     (get_the_command,), (install,), (create,) = (
-        SITE["Get the command"], SITE["Install"], CREATE["2. Create the keys"],
+        CREATE["1. Get the command"], SITE["Install"], CREATE["2. Create the keys"],
     )  # fmt: skip
     image, saved = f"quorumvault:{VERSION}", re.search(r"\S+\.tar\.gz", get_the_command)[0]
     engine.run(f"docker tag quorumvault:local {image}", files)

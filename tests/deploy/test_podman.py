@@ -55,7 +55,7 @@ def record(podman: Podman, verb: str) -> str:
 def podman():
     """A machine that has the command, and the files of a new vault."""
     build_image("quorumvault:test")
-    (get_the_command,), (create,) = SITE["Get the command"], CREATE["2. Create the keys"]
+    (get_the_command,), (create,) = CREATE["1. Get the command"], CREATE["2. Create the keys"]
     load, install_script = get_the_command.splitlines()
     with own_podman() as podman:
         saved = podman.folder / load.split()[-1]

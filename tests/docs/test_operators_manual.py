@@ -23,16 +23,12 @@ def test_a_page_has_no_loop_alias_sed_chown_or_variable_for_a_site(path):
     assert [each for each in parse(path, path.read_text()).shown if shell.search(each.text)] == []
 
 
-def commands(page: str, heading: str) -> list[str]:
-    return blocks(f"docs/operate/{page}.md")[heading][0].splitlines()
-
-
-def test_every_page_installs_the_command_in_the_same_way():
-    get, site = commands("create", "1. Get the command"), commands("site", "Get the command")
-    services = commands("backups", "Start the backup service and the probe")
-    # The tests with real containers run only one copy of these.
-    assert get == site == services[:2] == commands("upgrade", "1. Install the new release")[:2]
-    assert all(VERSION in line for line in get)
+def test_only_one_page_installs_the_command():
+    # The tests with real containers run this block.
+    (block,) = blocks("docs/operate/create.md")["1. Get the command"]
+    assert all(VERSION in line for line in block.splitlines())
+    installing = [path.name for path in OPERATE.glob("*.md") if "site script" in path.read_text()]
+    assert installing == ["create.md"]
 
 
 @pytest.mark.parametrize("runbook", runbooks.ALL.values(), ids=runbooks.ALL)

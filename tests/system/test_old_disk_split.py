@@ -1,6 +1,6 @@
 """An old disk behind a partition splits the vault, and an operator can keep either half.
 
-The steps are those of disaster-recovery.md, If an old disk has split the vault.
+The steps are those of split-vault.md.
 """
 
 from __future__ import annotations

@@ -38,8 +38,8 @@ _COMMON: Final = """## Files and secrets
 Commands and nodes refuse invalid input before they contact the vault or an HSM, and name the cause.
 
 - A password file has one line in UTF-8, with at most one final newline. Spaces and quotes are part
-  of the [password](../apps/passwords.md). In a PIN file, white space around the PIN is ignored. If
-  the name of either file ends in `.verbatim`, it is read
+  of the [password](../apps/sdks.md#passwords). In a PIN file, white space around the PIN is
+  ignored. If the name of either file ends in `.verbatim`, it is read
   [as release 0.1.0 read it](older-releases.md#notes-on-010).
 - A prompt for a secret removes the terminal's markers around pasted text, and asks again if a
   control character remains. A password with such codes must

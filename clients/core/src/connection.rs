@@ -39,7 +39,7 @@ pub struct Vault {
     pub ca_pem: Option<String>,
     /// By default, the first key that is proven is pinned.
     pub opaque_public_key: Option<Id>,
-    /// Whether a wrong password is tried in NFD too (docs/apps/passwords.md); true by default.
+    /// Whether a wrong password is tried in NFD too (docs/apps/sdks.md); true by default.
     pub nfd_guess: Option<bool>,
     /// The public keys of the five seats, seat 1 first. With them, a registration does not rely on
     /// TLS alone.

@@ -67,7 +67,7 @@ def command_line():
     assert "1 to 256" in command("demo --help")
     assert "quorumvault" in command("completion bash")
     assert "█" in "".join(qr_lines("1" * 64, Console(width=80)))
-    assert b"<table>" in manual._render("start/limits.md")
+    assert b"<table>" in manual._render("start/tested.md")
     with LocalVault(shards=1, workers=1, wan="none") as vault:
         os.environ["QUORUMVAULT_CONNECTION"] = str(vault.connection_file)
         account = "--account bob --password-file - --output json"

@@ -197,7 +197,7 @@ async fn try_forms(
         if remaining < LAST_GUESSES || is_in_doubt {
             return Err(error.and(
                 "Its other Unicode form, which an earlier client may have registered, was not \
-                 tried: see docs/apps/passwords.md",
+                 tried: see docs/apps/sdks.md",
             ));
         }
         begun = attempt::begin(session, second, false).await?;
