@@ -6,7 +6,7 @@ handshake needs a *credit*, and a connection without one waits before TLS, where
 nothing. Credits have two sources:
 
 - Each finished request earns a few, so handshakes get a bounded part of a busy worker's time.
-- Each tick earns as many as there were punctual ticks in a row. A worker with time to spare thus
+- Each tick earns two for each of the punctual ticks in a row. A worker with time to spare thus
   has more than it can use, and nobody waits.
 
 As in the queue, the newest connection goes first, and the others are kept for a while, because
@@ -37,7 +37,8 @@ FOR_A_LATE_TICK: Final = 0.1
 """A worker that is always late must still get the requests that earn it credits."""
 SAVED_CREDITS: Final = 16
 """A busy worker saves no more, so that a burst of handshakes cannot delay its heartbeats."""
-MAX_PUNCTUAL_TICKS: Final = 200
+FOR_A_PUNCTUAL_TICK: Final = 2
+MAX_FOR_A_TICK: Final = 200
 HOLD_S: Final = 10.0
 """As long as a request waits in the queue."""
 
@@ -56,7 +57,7 @@ class HandshakePacer:
         self._clock = clock
         self.begin: Callable[[socket.socket, float], bool] = lambda _connection, _held_s: False
         self._credits: float = SAVED_CREDITS
-        self._punctual_ticks = 0
+        self._for_a_tick = 0
         self._waiting: deque[tuple[float, socket.socket]] = deque()
 
     @property
@@ -72,8 +73,8 @@ class HandshakePacer:
     def tick(self, late_s: float) -> None:
         """Note the delay of a tick, and close the connections that have waited in vain."""
         is_punctual = late_s <= LATE_S
-        self._punctual_ticks = min(self._punctual_ticks + 1, MAX_PUNCTUAL_TICKS) * is_punctual
-        self._earn(self._punctual_ticks or FOR_A_LATE_TICK)
+        self._for_a_tick = min(self._for_a_tick + FOR_A_PUNCTUAL_TICK, MAX_FOR_A_TICK) * is_punctual
+        self._earn(self._for_a_tick or FOR_A_LATE_TICK)
         while self._waiting and self._waiting[0][0] < self._clock() - HOLD_S:
             self.close_oldest()
 
@@ -87,7 +88,7 @@ class HandshakePacer:
         self._refusals.count(object(), "cpu")  # its caller is unknown, and counts as a new one
 
     def _earn(self, earned: float) -> None:
-        self._credits = min(self._credits + earned, SAVED_CREDITS + self._punctual_ticks)
+        self._credits = min(self._credits + earned, SAVED_CREDITS + self._for_a_tick)
         while self._waiting and self._credits >= 1:
             came, accepted = self._waiting.pop()
             if self.begin(accepted, self._clock() - came):

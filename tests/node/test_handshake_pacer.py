@@ -2,10 +2,11 @@
 
 import pytest
 
+from cluster.limits import TICK_MS
 from node.admission.handshakes import HOLD_S, SAVED_CREDITS, HandshakePacer
 from node.admission.report import Refusals
 
-TICK_S, LATE_S = 0.05, 0.3
+TICK_S, LATE_S = TICK_MS / 1000, 0.3
 
 
 class Connection:
@@ -35,7 +36,7 @@ class Worker:
 
 def test_nobody_waits_at_a_worker_whose_ticks_are_punctual():
     worker = Worker()
-    for arrivals in [0] * 100 + [100] * 20:
+    for arrivals in [0] * round(5 / TICK_S) + [100] * 20:
         worker.tick(0.001, arrivals)
         assert worker.pacer.waiting == 0
 
