@@ -348,15 +348,17 @@ def table(rows: Sequence[BugResult], known: dict[str, Bug], seeds: int) -> str:
         "disk. It would have no effect here, because a node takes no work from raft-rs while it",
         "writes a batch.",
         "",
-        "| patch | caught by |",
+        "| caught by | patches |",
         "|---|---|",
     ]
+    names: dict[str, list[str]] = {}
     for row in rows:
         bug = known.get(row.name)
         caught = row.caught or row.wrong or ("nothing, as expected" if bug is None else "NOTHING")
         test_file, is_test, _ = row.where.partition("::")
         check = f"`{test_file}`" if is_test else caught
-        lines.append(f"| {row.name} | {check} |")
+        names.setdefault(check, []).append(row.name)
+    lines += [f"| {check} | {', '.join(each)} |" for check, each in names.items()]
     return "\n".join(lines) + "\n"
 
 

@@ -91,12 +91,12 @@ of it with another name and higher factors to your own rules. A site with Compos
 `prometheus/*rules.yml` in its folder.
 """
 _SECTIONS: Final = {
-    "page": "## Alerts that page\n\nAn alert fires when its condition has held for the delay.\n",
+    "page": "## Alerts that page\n\nEach runbook says when its alert fires. The condition must "
+    "hold for the time in parentheses, if there is one.\n",
     "ticket": "## Alerts that open a ticket\n\nThese can wait for working hours.\n",
     "watchdog": "## The alert that must keep arriving\n",
 }
-"""The beginning of each receiver's table."""
-_COLUMNS: Final = "| alert | condition | delay | severity |\n|---|---|---|---|"
+"""The beginning of each receiver's list."""
 
 
 def _matches(matcher: str, labels: Mapping[str, str]) -> bool:
@@ -116,17 +116,10 @@ def page() -> str:
     """The text of the page."""
     groups = yaml.safe_load((ROOT / "deploy/prometheus/rules.yml").read_text())["groups"]
     route = yaml.safe_load((ROOT / "deploy/alertmanager/alertmanager.yml").read_text())["route"]
-    lists = {receiver: [heading, _COLUMNS] for receiver, heading in _SECTIONS.items()}
+    lists = {receiver: [heading] for receiver, heading in _SECTIONS.items()}
     for rule in (each for group in groups for each in group["rules"] if "alert" in each):
         name = rule["alert"]
         receiver = _receiver(route, {"alertname": name, **rule["labels"]})
-        cells = (
-            f"[{name}](../runbooks/{name}.md)",
-            rule["annotations"]["condition"],
-            re.sub(
-                r"(\d+)m$", r"\1 min", re.sub(r"(\d+)([sh])", r"\1 \2", rule.get("for", "none"))
-            ),
-            rule["labels"]["severity"],
-        )
-        lists[receiver].append(f"| {' | '.join(cells)} |")
+        delay = re.sub(r"(\d+)(\w)", r"\1 \2", rule.get("for", "")).replace("m", "min")
+        lists[receiver].append(f"- [{name}](../runbooks/{name}.md){delay and f' ({delay})'}")
     return "\n".join([_HEAD, *("\n".join(lines) + "\n" for lines in lists.values())])

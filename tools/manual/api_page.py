@@ -67,10 +67,11 @@ def _fields(schema: Json) -> str:
     if "enum" in schema:
         return f"One of {_type(schema)}.\n"
     required = schema.get("required", [])
-    return "".join(
-        f"- `{name}`{'' if name in required else ' (optional)'}: {_type(field)}\n"
-        for name, field in schema["properties"].items()
-    )
+    alike: dict[str, list[str]] = {}
+    for name, field in schema["properties"].items():
+        optional = "" if name in required else " (optional)"
+        alike.setdefault(f"{optional}: {_type(field)}", []).append(f"`{name}`")
+    return "".join(f"- {', '.join(names)}{kind}\n" for kind, names in alike.items())
 
 
 def _codes(call: Json) -> list[str]:

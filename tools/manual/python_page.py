@@ -40,7 +40,8 @@ _HEAD: Final = """# Python API
 
 This page lists the public names of [`quorumvault`](#quorumvault),
 [`quorumvault.events`](#quorumvaultevents), [`quorumvault.backup`](#quorumvaultbackup) and
-[`quorumvault.testing`](#quorumvaulttesting).
+[`quorumvault.testing`](#quorumvaulttesting). Within a class, an argument is described again only if
+its meaning differs.
 """
 _REMEDIES: Final = """Errors, notices and statuses have `remedies`. Each has a stable `code`, and
 the `fields` that your app needs to offer the step. The table shows the fields in parentheses.
@@ -93,7 +94,7 @@ def _describe(name: str, value: Any) -> Iterator[str]:
     elif inspect.isclass(value):
         yield from _class(name, value)
     elif inspect.isfunction(value):
-        yield _signature(name, value)
+        yield _block(_signature(name, value))
         yield from _text(value.__doc__)
     elif get_args(value):
         yield f"One of {', '.join(f'`{each!r}`' for each in get_args(value))}.\n"
@@ -104,7 +105,7 @@ def _describe(name: str, value: Any) -> Iterator[str]:
 def _class(name: str, kind: type) -> Iterator[str]:
     record = dataclasses.is_dataclass(kind) or issubclass(kind, msgspec.Struct | tuple)
     if not record and "__init__" in vars(kind) and not getattr(kind, "_is_protocol", False):
-        yield _signature(name, kind.__init__)
+        yield _block(_signature(name, kind.__init__))
     text, *sections = _SECTION.split(inspect.cleandoc(kind.__doc__))
     described = dict(_pairs(sections[1])) if sections[:1] == ["Attributes"] else {}
     yield from _text(text if described or "Codes" in sections else kind.__doc__)
@@ -117,12 +118,24 @@ def _class(name: str, kind: type) -> Iterator[str]:
         yield items
     if "Codes" in sections:
         yield _codes(kind)
-    for word, method in methods.items():
-        if method.__doc__.startswith("See `"):
-            continue
-        yield f"#### {name}.{word}\n"
-        yield _signature(word, method)
-        yield from _text(method.__doc__)
+    yield from _methods(name, methods)
+
+
+def _methods(name: str, methods: dict[str, Any]) -> Iterator[str]:
+    """The methods with one line of text as a list, and then a section for each other one."""
+    own = {word: each for word, each in methods.items() if not each.__doc__.startswith("See `")}
+    short = [word for word, each in own.items() if "\n" not in each.__doc__]
+    if short:
+        yield "".join(
+            f"- `{''.join(_signature(word, own[word]))}`: {_line(own[word].__doc__)}\n"
+            for word in short
+        )
+    said: set[str] = set()
+    for word, method in own.items():
+        if word not in short:
+            yield f"#### {name}.{word}\n"
+            yield _block(_signature(word, method))
+            yield from _text(method.__doc__, said)
 
 
 def _codes(kind: type) -> str:
@@ -170,7 +183,8 @@ def _errors(errors: list[type], parent: type | None, indent: str) -> Iterator[st
             yield from _errors(errors, kind, indent + "    ")
 
 
-def _signature(name: str, function: Any) -> str:
+def _signature(name: str, function: Any) -> list[str]:
+    """The parts of a signature, between which a line may end."""
     signature = inspect.signature(function)
     items: list[str] = []
     for each in signature.parameters.values():
@@ -186,10 +200,16 @@ def _signature(name: str, function: Any) -> str:
     if function.__code__.co_filename == contextlib.__file__:
         result = result.replace("Iterator", "ContextManager")
     end = ")" if function.__name__ == "__init__" else f") -> {result}"
-    text = f"{start}{', '.join(items)}{end}"
+    return [start, *(f"{item}, " for item in items[:-1]), *items[-1:], end.replace("builtins.", "")]
+
+
+def _block(parts: list[str]) -> str:
+    """A signature as a block of code, with one argument on each line if it is long."""
+    text = "".join(parts)
     if len(text) > _WIDTH:
-        text = "\n".join([start, *(f"    {item}," for item in items), end])
-    return f"```py\n{text.replace('builtins.', '')}\n```\n"
+        start, *items, end = parts
+        text = "\n".join([start, *(f"    {item.removesuffix(', ')}," for item in items), end])
+    return f"```py\n{text}\n```\n"
 
 
 def _value(value: object) -> str:
@@ -199,8 +219,8 @@ def _value(value: object) -> str:
     return next(named, None) or (value.__name__ if callable(value) else repr(value))
 
 
-def _text(docstring: str) -> Iterator[str]:
-    """A docstring in Google's style as paragraphs and lists."""
+def _text(docstring: str, said: set[str] | None = None) -> Iterator[str]:
+    """A docstring in Google's style as paragraphs and lists, without the arguments in `said`."""
     text, *sections = _SECTION.split(inspect.cleandoc(docstring))
     yield from (f"{_line(each)}\n" for each in re.split(r"\n\s*\n", text.strip()))
     for title, body in zip(sections[::2], sections[1::2], strict=True):
@@ -208,6 +228,9 @@ def _text(docstring: str) -> Iterator[str]:
             yield f"{title}: {_line(body)}\n"
             continue
         items = [_item(name, what) for name, what in _pairs(body)]
+        if title == "Args" and said is not None:
+            items = [x for x in items if x not in said and "as for the constructor.\n" not in x]
+            said.update(items)
         if title == "Raises":
             yield "Raises:\n" if items[1:] else f"Raises {items.pop()[2:-1].rstrip('.')}.\n"
         if items:
