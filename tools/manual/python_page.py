@@ -40,8 +40,7 @@ _HEAD: Final = """# Python API
 
 This page lists the public names of [`quorumvault`](#quorumvault),
 [`quorumvault.events`](#quorumvaultevents), [`quorumvault.backup`](#quorumvaultbackup) and
-[`quorumvault.testing`](#quorumvaulttesting). Within a class, an argument is described again only if
-its meaning differs.
+[`quorumvault.testing`](#quorumvaulttesting).
 """
 _REMEDIES: Final = """Errors, notices and statuses have `remedies`. Each has a stable `code`, and
 the `fields` that your app needs to offer the step. The table shows the fields in parentheses.
@@ -130,12 +129,11 @@ def _methods(name: str, methods: dict[str, Any]) -> Iterator[str]:
             f"- `{''.join(_signature(word, own[word]))}`: {_line(own[word].__doc__)}\n"
             for word in short
         )
-    said: set[str] = set()
     for word, method in own.items():
         if word not in short:
             yield f"#### {name}.{word}\n"
             yield _block(_signature(word, method))
-            yield from _text(method.__doc__, said)
+            yield from _text(method.__doc__)
 
 
 def _codes(kind: type) -> str:
@@ -219,8 +217,8 @@ def _value(value: object) -> str:
     return next(named, None) or (value.__name__ if callable(value) else repr(value))
 
 
-def _text(docstring: str, said: set[str] | None = None) -> Iterator[str]:
-    """A docstring in Google's style as paragraphs and lists, without the arguments in `said`."""
+def _text(docstring: str) -> Iterator[str]:
+    """A docstring in Google's style as paragraphs and lists."""
     text, *sections = _SECTION.split(inspect.cleandoc(docstring))
     yield from (f"{_line(each)}\n" for each in re.split(r"\n\s*\n", text.strip()))
     for title, body in zip(sections[::2], sections[1::2], strict=True):
@@ -228,9 +226,6 @@ def _text(docstring: str, said: set[str] | None = None) -> Iterator[str]:
             yield f"{title}: {_line(body)}\n"
             continue
         items = [_item(name, what) for name, what in _pairs(body)]
-        if title == "Args" and said is not None:
-            items = [x for x in items if x not in said and "as for the constructor.\n" not in x]
-            said.update(items)
         if title == "Raises":
             yield "Raises:\n" if items[1:] else f"Raises {items.pop()[2:-1].rstrip('.')}.\n"
         if items:
