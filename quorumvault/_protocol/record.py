@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal
 
 if TYPE_CHECKING:
@@ -12,7 +12,7 @@ ERAS_PER_EPOCH: Final = 2**40
 """A restore adds a multiple of this to every era, also to that of an account without a record."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class RecordStatus:
     """What the vault keeps for the account.
 
@@ -57,12 +57,10 @@ class RecordStatus:
     abandoned_is_active: bool = False
     record_id: bytes | None = field(default=None, compare=False)
 
-    def __getstate__(self) -> list[object]:
-        return [getattr(self, each.name) for each in fields(self)]
 
-    def __setstate__(self, state: list[object]) -> None:
-        """A pickle of an earlier release lacks the newest fields, which keep their defaults."""
-        vars(self).update(zip(self.__dataclass_fields__, state, strict=False))
+# A pickle of an earlier release lacks the newest fields, which then get their defaults. In
+# Python 3.11.2, `dataclass` would replace a method of this name.
+RecordStatus.__setstate__ = lambda self, state: self.__init__(*state)  # type: ignore[attr-defined]
 
 
 def was_used(era: int) -> bool:
