@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from typing import Final
 
 SIZE_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
-_PERIOD_UNITS: Final = ((3600, "h"), (60, "min"), (1, "s"))
+TIME_UNITS: Final = ("d", "h", "min", "s")
+_UNITS_S: Final = (86_400, 3600, 60, 1)
 
 
 def printable(text: str, replacement: str = "?") -> str:
@@ -44,8 +45,14 @@ def size(count: float, units: tuple[str, ...] = SIZE_UNITS) -> str:
 
 def period(seconds: int) -> str:
     """Format a positive number of seconds in the largest unit that is exact, such as `24 h`."""
-    length, unit = next(each for each in _PERIOD_UNITS if seconds % each[0] == 0)
-    return f"{seconds // length} {unit}"
+    unit = next(each for each in (1, 2, 3) if seconds % _UNITS_S[each] == 0)
+    return f"{seconds // _UNITS_S[unit]} {TIME_UNITS[unit]}"
+
+
+def duration(seconds: float, units: tuple[str, ...] = TIME_UNITS) -> str:
+    """Round a length of time to the largest unit that fits twice, such as `90 min` or `4 h`."""
+    unit = next((each for each in (0, 1, 2) if abs(seconds) >= 2 * _UNITS_S[each]), 3)
+    return f"{round(seconds / _UNITS_S[unit]):,} {units[unit]}"
 
 
 def timestamp(seconds: float) -> str:

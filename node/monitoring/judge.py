@@ -29,6 +29,7 @@ from node.monitoring.verdict import (
     ShardLine,
     Silent,
 )
+from quorumvault_engines.text import duration
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -87,7 +88,7 @@ def _backup_line(reports: Iterable[StatusReport]) -> BackupLine:
     if (age_s := median_low(ages)) == inf:
         return BackupLine("missing", None, "this vault has none")
     state: Literal["recent", "old"] = "recent" if age_s < BACKUP_OLD_S else "old"
-    return BackupLine(state, int(age_s), f"the newest is {_span(age_s)} old")
+    return BackupLine(state, int(age_s), f"the newest is {duration(age_s)} old")
 
 
 def _with_loss(line: BackupLine, reports: Iterable[StatusReport]) -> BackupLine:
@@ -99,12 +100,8 @@ def _with_loss(line: BackupLine, reports: Iterable[StatusReport]) -> BackupLine:
     ]
     if (age_s := median_low(ages or [inf])) >= BACKUP_LOST_S:
         return line
-    text = f"{line.text}; a backup vanished from the storage {_span(age_s)} ago"
+    text = f"{line.text}; a backup vanished from the storage {duration(age_s)} ago"
     return BackupLine(line.state, line.age_s, text, int(age_s))
-
-
-def _span(seconds: float) -> str:
-    return f"{seconds / 60:.0f} min" if seconds < BACKUP_OLD_S else f"{seconds / 3600:.0f} h"
 
 
 def _shard_line(

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.transport.certificates import CLOCK_SKEW
 from node.monitoring.verdict import Silent
 from quorumvault.admin.errors import InvalidInputError
+from quorumvault_engines.text import duration
 
 if TYPE_CHECKING:
     import datetime as dt
@@ -165,6 +166,5 @@ def own_clock() -> str:
 
 def describe_offset(ahead_s: float) -> str:
     """Return words such as `11 minutes behind` or `365 days ahead of`."""
-    units = (("days", 86_400), ("hours", 3600), ("minutes", 60))
-    unit, length = next((each for each in units if abs(ahead_s) >= 2 * each[1]), ("seconds", 1))
-    return f"{abs(ahead_s) / length:,.0f} {unit} {'ahead of' if ahead_s > 0 else 'behind'}"
+    length = duration(abs(ahead_s), ("days", "hours", "minutes", "seconds"))
+    return f"{length} {'ahead of' if ahead_s > 0 else 'behind'}"

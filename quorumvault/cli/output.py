@@ -58,15 +58,3 @@ def table(
 def one_line(text: str) -> str:
     """Text that is safe for a terminal: one line, no control characters."""
     return printable(text.replace("\n", " "))
-
-
-def duration(ms: float | None) -> str:
-    """A duration with two digits: 20ms, 1.5s, 3m, 2h, 5d."""
-    if ms is None:
-        return "-"
-    for limit, unit_ms, unit in ((1e3, 1, "ms"), (12e4, 1e3, "s"), (72e5, 6e4, "m"),
-                                 (1728e5, 36e5, "h")):  # fmt: skip
-        if ms < limit:
-            value = ms / unit_ms
-            return f"{value:.1f}{unit}" if unit == "s" and value < 10 else f"{value:.0f}{unit}"
-    return f"{ms / 864e5:.0f}d"

@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from quorumvault.storage import ssh_config, ssh_errors, ssh_host_keys
 from quorumvault.storage.errors import StorageDenied
 from quorumvault.storage.ssh_proxy import Proxy
-from quorumvault.storage.urls import is_loopback
+from quorumvault_engines.inputs.values import is_loopback
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator

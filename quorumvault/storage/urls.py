@@ -18,7 +18,7 @@ from quorumvault.storage.errors import StorageError
 from quorumvault.storage.messages import Message, Remedy
 from quorumvault.storage.redaction import redact, secrets_of
 from quorumvault_engines.inputs import InputError
-from quorumvault_engines.inputs.values import parse_bool
+from quorumvault_engines.inputs.values import is_loopback, parse_bool
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -342,11 +342,6 @@ def _webdav(
     usual = port in {None, 443 if scheme == "https" else 80}
     server = f"{scheme}://{bracketed}" + ("" if usual else f":{port}")
     return StorageUrl("webdav", server, path, safe_url, options, secrets)
-
-
-def is_loopback(host: str) -> bool:
-    """Whether the host is this machine."""
-    return host in {"localhost", "::1"} or re.fullmatch(r"127(\.[0-9]+){1,3}", host) is not None
 
 
 def _without_secrets(url: str) -> str:

@@ -265,7 +265,7 @@ def test_max_age_counts_neither_unconfirmed_backups_nor_those_of_the_future(
     writer, repository, tmp_path
 ):
     now = time.time()
-    writer.backup(repository, at=now - 3.5 * 3600)
+    writer.backup(repository, at=now - 3.25 * 3600)
     writer.backup(repository, at=now, barrier=False)
     writer.backup(repository, at=now + 86_400)
     result_of("backups", tmp_path, "--max-age", 4)

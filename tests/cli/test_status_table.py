@@ -25,7 +25,6 @@ from quorumvault.cli import app
 from quorumvault.cli.cluster import status, status_table
 from quorumvault.cli.cluster.status_table import rows
 from quorumvault.cli.options import Format
-from quorumvault.cli.output import duration
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.node.five_reports import (
     PLACES,
@@ -164,7 +163,7 @@ def test_reasons_are_wrapped_to_the_terminal():
     ],
 )  # fmt: skip
 def test_a_duration_is_shown_with_two_figures(ms, text):
-    assert duration(ms) == text
+    assert status_table.short_duration(ms) == text
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from quorumvault.admin.vault_backup.repository import (
     vaults_in,
 )
 from quorumvault.admin.vault_backup.retention import has_stalled
+from quorumvault_engines.text import duration
 
 if TYPE_CHECKING:
     from uuid import UUID
@@ -82,16 +83,10 @@ def check_backups(
 def _require_recent(repository: Repository, max_age_h: float, now: float) -> None:
     age_s = repository.age_s(now)
     if age_s is None or age_s > max_age_h * 3600:
-        newest = "those of --node do not count" if age_s is None else f"the newest: {age(age_s)}"
+        newest = (
+            "those of --node do not count" if age_s is None else f"the newest: {duration(age_s)}"
+        )
         raise DegradedError(
             f"vault {repository.cluster_id} has no backup of the last {max_age_h:g} h ({newest}):"
             f" look at the log of the backup service, or {MAKE_ONE}"
         )
-
-
-def age(seconds: float) -> str:
-    """Format an age in the largest unit that fits at least twice, such as `90 min` or `3 h`."""
-    for unit, length in (("d", 86_400), ("h", 3600), ("min", 60)):
-        if abs(seconds) >= 2 * length:
-            return f"{int(seconds / length)} {unit}"
-    return f"{int(seconds)} s"

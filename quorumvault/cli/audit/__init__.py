@@ -16,6 +16,7 @@ from quorumvault.cli.completion import node_ids
 from quorumvault.cli.exits import Exit, Failure, exit_code_of_nodes, failing
 from quorumvault.cli.options import AdminConnection, Format, Output, OutputLines, Yes
 from quorumvault.cli.output import one_line, print_json, print_message, print_warning
+from quorumvault_engines.inputs.times import parse_time
 
 if TYPE_CHECKING:
     from node.audit.lines import Line
@@ -221,12 +222,11 @@ def prune(
 
 def _moment(text: str) -> dt.datetime:
     """Read `--before`. A time of day needs a zone, because the nodes may be in several."""
-    plain = text.strip().replace(" UTC", "Z")
-    with suppress(ValueError):
-        return dt.datetime.combine(dt.date.fromisoformat(plain), dt.time(tzinfo=dt.UTC))
     with suppress(ValueError, OverflowError):
-        if (moment := dt.datetime.fromisoformat(plain)).tzinfo:
-            return moment.astimezone(dt.UTC)
+        if (typed := parse_time(text)).is_day:
+            return typed.start.replace(tzinfo=dt.UTC)
+        if typed.start.tzinfo:
+            return typed.start.astimezone(dt.UTC)
     raise Failure(
         f"--before {text[:40]!r}: give a day such as 2026-06-01, or a time with its zone, such as "
         "2026-06-01T18:30:00Z",

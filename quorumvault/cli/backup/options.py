@@ -18,11 +18,9 @@ from quorumvault.cli.options import (
     TokenCommandOption,
     VaultOptions,
 )
+from quorumvault_engines.inputs.times import parse_time
 
 _NUMBER: Final = re.compile(r"[1-9][0-9]{0,18}")
-_DATE: Final = re.compile(
-    r"\d{4}-\d\d-\d\d(?P<time>[T ]\d\d:\d\d(?P<seconds>:\d\d)?(Z|[+-]\d\d:\d\d)?)?", re.ASCII
-)
 
 
 class Lock(StrEnum):
@@ -101,18 +99,14 @@ def refuse_unused(why: str, **given: object) -> None:
 
 def _end_of(text: str) -> datetime:
     """The last second of that day or minute, so that a time from `list` selects its backup."""
-    problem = typer.BadParameter(
-        f"--at {text[:40]!r}: give a number from `quorumvault backup list`, or a date such as"
-        " 2026-12-24 or '2026-12-24 18:30'"
-    )
-    match = _DATE.fullmatch(text)
-    if match is None:
-        raise problem
-    rest_s = 0 if match["seconds"] else 59 if match["time"] else 86_399
     try:
-        return (datetime.fromisoformat(text) + timedelta(seconds=rest_s)).astimezone()
+        start, length = parse_time(text)
+        return (start + (length - timedelta(seconds=1))).astimezone()
     except (ValueError, OverflowError) as error:
-        raise problem from error
+        raise typer.BadParameter(
+            f"--at {text[:40]!r}: give a number from `quorumvault backup list`, or a date such as"
+            " 2026-12-24 or '2026-12-24 18:30'"
+        ) from error
 
 
 PasswordFlag = Annotated[

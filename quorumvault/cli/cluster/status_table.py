@@ -15,8 +15,7 @@ from msgspec.structs import asdict
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import NodeLine, Silent
 from quorumvault.cli import output, pasting
-from quorumvault.cli.output import duration
-from quorumvault_engines.text import size
+from quorumvault_engines.text import duration, size
 from quorumvault_engines.version import describe
 
 if TYPE_CHECKING:
@@ -93,6 +92,15 @@ def _rtt(row: Row) -> str:
     return low if low == high else f"{low}-{high}"
 
 
+def short_duration(ms: float | None) -> str:
+    """A length of time for a narrow column: 20ms, 1.5s, 3m, 2h, 5d."""
+    if ms is None:
+        return "-"
+    if ms < 10_000:
+        return f"{ms:.0f}ms" if ms < 1000 else f"{ms / 1000:.1f}s"
+    return duration(ms / 1000, ("d", "h", "m", "s")).replace(" ", "")
+
+
 class Column(NamedTuple):
     """A column of the table; columns with a higher rank are dropped first."""
 
@@ -107,8 +115,8 @@ COLUMNS: Final = (
     Column("state", 0, lambda row: row.label),
     Column("leads", 1, lambda row: str(row.leads) if row.reachable or row.leads else "-"),
     Column("lag", 2, lambda row: "-" if row.lag is None else str(row.lag)),
-    Column("heard", 5, lambda row: duration(row.heard_ms)),
-    Column("fsync", 6, lambda row: duration(row.fsync_p99_ms)),
+    Column("heard", 5, lambda row: short_duration(row.heard_ms)),
+    Column("fsync", 6, lambda row: short_duration(row.fsync_p99_ms)),
     Column("RTT ms", 7, _rtt),
     Column("HSM", 3, lambda row: {"working": "ok", "unknown": "-"}.get(row.hsm, row.hsm)),
     Column("cert", 8, lambda r: "-" if r.certificate_days is None else f"{r.certificate_days}d"),
@@ -117,7 +125,7 @@ COLUMNS: Final = (
     Column("hash", 9, lambda row: row.state_hash if row.version else "-"),
     Column("disk free", 10, lambda r: "-" if r.disk_free is None else size(r.disk_free)),
     Column("room", 14, lambda row: row.room if row.version else "-"),
-    Column("up", 11, lambda r: duration(None if r.uptime_s is None else r.uptime_s * 1000)),
+    Column("up", 11, lambda r: short_duration(None if r.uptime_s is None else r.uptime_s * 1000)),
     Column("version", 12, lambda row: describe(row.version, row.commit) or "-"),
 )
 

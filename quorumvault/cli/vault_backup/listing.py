@@ -9,10 +9,10 @@ import typer
 
 from cluster.vault_backup.document import node_of, time_of
 from quorumvault.admin.vault_backup.histories import GUIDE
-from quorumvault.admin.vault_backup.inventory import age, history_breaks
+from quorumvault.admin.vault_backup.inventory import history_breaks
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import one_line, print_json, table
-from quorumvault_engines.text import size, timestamp
+from quorumvault_engines.text import duration, size, timestamp
 
 if TYPE_CHECKING:
     from cluster.vault_backup.manifest import BackupSummary
@@ -74,7 +74,8 @@ def _vault_facts(
 
 def _lines(repository: Repository, backups: list[VaultBackup], now: float) -> list[str]:
     lists = [
-        f"{age(now - time_of(each))} (node {node_of(each)})" for each in _newest_lists(repository)
+        f"{duration(now - time_of(each))} (node {node_of(each)})"
+        for each in _newest_lists(repository)
     ]
     return [
         f"Vault {repository.cluster_id}",
@@ -100,4 +101,4 @@ def _row(repository: Repository, backup: VaultBackup, now: float) -> list[str | 
         summary = backup.manifest.summary
         figures = [summary.epoch, f"{summary.records:,}", size(summary.size)]
         state += "" if summary.barrier else ", no quorum asked"
-    return [backup.id, age(now - time_of(backup.id)), node_of(backup.id), *figures, state]
+    return [backup.id, duration(now - time_of(backup.id)), node_of(backup.id), *figures, state]

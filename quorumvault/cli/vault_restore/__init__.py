@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import ExitStack, suppress
-from datetime import datetime
 from pathlib import Path
 from typing import Annotated
 
@@ -18,6 +17,7 @@ from quorumvault.cli.options import (
     StorageOption,
     TrustClock,
 )
+from quorumvault_engines.inputs.times import parse_time
 
 From = Annotated[
     str, typer.Option("--from", metavar="URL", help="The storage that holds the backups.")
@@ -36,8 +36,8 @@ BackupIds = Annotated[
 def _unix_time(text: str) -> float:
     """Read `--ended-until`. A time without a zone is refused: hours of locks may depend on it."""
     with suppress(ValueError, OverflowError):
-        if (time := datetime.fromisoformat(text.replace(" UTC", "Z"))).tzinfo:
-            return time.timestamp()
+        if (typed := parse_time(text)).start.tzinfo and not typed.is_day:
+            return typed.start.timestamp()
     raise Failure(
         f"--ended-until {text[:40]!r}: give a date and time with its zone, such as "
         "2026-12-24T18:30:00Z",

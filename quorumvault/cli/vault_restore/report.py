@@ -11,7 +11,6 @@ import typer
 from cluster.state_machine.restore import guesses_after_restore
 from quorumvault.cli.options import Format
 from quorumvault.cli.output import (
-    duration,
     print_json,
     print_message,
     print_warning,
@@ -19,7 +18,7 @@ from quorumvault.cli.output import (
 )
 from quorumvault.cli.site import hand_out_changes
 from quorumvault_engines.api import RecordState
-from quorumvault_engines.text import size
+from quorumvault_engines.text import duration, size
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -204,5 +203,5 @@ def _utc(seconds: int) -> dt.datetime:
 
 def _when(seconds: int) -> str:
     age = time.time() - seconds
-    relative = f"{duration(abs(age) * 1000)} {'ago' if age >= 0 else 'ahead of this clock'}"
+    relative = f"{duration(abs(age))} {'ago' if age >= 0 else 'ahead of this clock'}"
     return f"{_utc(seconds):%Y-%m-%d %H:%M:%S} UTC ({relative})"

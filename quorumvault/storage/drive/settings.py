@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from quorumvault.storage.errors import StorageError
-from quorumvault.storage.urls import is_loopback
+from quorumvault_engines.inputs.values import is_loopback
 
 if TYPE_CHECKING:
     from quorumvault.storage.urls import StorageUrl

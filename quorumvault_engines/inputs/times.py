@@ -1,0 +1,38 @@
+"""The reader of the dates and times that people type: ISO 8601, also with ` UTC` for `Z`."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta
+from typing import Final, NamedTuple
+
+_CLOCK: Final = re.compile(r"\d{4}-?(?:\d\d-?\d\d|W\d\d-?\d?)(.)(\d\d)?:?(\d\d)?:?(\d\d)?")
+
+
+class TypedTime(NamedTuple):
+    """What was typed. Each option has its own rule for a missing zone or time of day."""
+
+    start: datetime
+    """It has a zone only if one was typed."""
+    length: timedelta
+    """A day, an hour, a minute or a second: the smallest unit that was typed."""
+
+    @property
+    def is_day(self) -> bool:
+        """Whether the time of day is missing."""
+        return bool(self.length.days)
+
+
+def parse_time(text: str) -> TypedTime:
+    """Read a day, or a day and a time. Raises ValueError."""
+    text = text.strip().replace(" UTC", "Z")
+    with suppress(ValueError):
+        day = date.fromisoformat(text.removesuffix("Z"))
+        zone = UTC if text.endswith("Z") else None
+        return TypedTime(datetime.combine(day, time(), zone), timedelta(days=1))
+    start, clock = datetime.fromisoformat(text), _CLOCK.match(text)
+    # Python would read the zone of `2026-12-24+01:00` as one o'clock.
+    if clock is None or (clock[1] in "+-" and start.tzinfo is None):
+        raise ValueError("a zone needs a time of day")
+    return TypedTime(start, timedelta(seconds=1 if clock[4] else 60 if clock[3] else 3600))
