@@ -15,6 +15,8 @@ class Violation(Struct, frozen=True):
     rule: str
     """Its number in rules.md."""
     sentence: str
+    is_undecided: bool = False
+    """The check gave up, so the rule may hold after all."""
 
     def __str__(self) -> str:
         return f"{self.rule} ({self.check}): {self.sentence}"

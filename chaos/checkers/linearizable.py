@@ -48,7 +48,6 @@ MAX_CONFIGURATIONS: Final = 1_000_000
 usually need thousands of configurations; with many unanswered requests up to half a million
 (simulator seed 1100207).
 """
-UNDECIDED: Final = "undecided after"
 MAX_STEPS: Final = 4
 """The most steps of one operation: an attempt that is charged in two eras, and then superseded."""
 UNFENCED: Final = {"register", "activate", "delete"}
@@ -122,11 +121,11 @@ def check(
                 break
         else:
             if search.exhausted:
-                what = f"{UNDECIDED} {MAX_CONFIGURATIONS} configurations"
+                what = f"undecided after {MAX_CONFIGURATIONS} configurations"
             else:
                 what = "no order of its operations explains the answers"
             told = f"account {account}: {what}. {search.story()}"
-            found.append(Violation("linearizable", "I7", told))
+            found.append(Violation("linearizable", "I7", told, search.exhausted))
     return found
 
 

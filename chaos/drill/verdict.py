@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final, Literal
 from msgspec import Struct
 
 from chaos.checkers import FinalState, judge
-from chaos.checkers.linearizable import UNDECIDED
 from chaos.drill.accounts import Guesser, Owner
 from chaos.timeline import Timeline  # noqa: TC001 - msgspec reads the annotations
 from chaos.witness import Testimony
@@ -66,10 +65,9 @@ def report_of(
     events = [each for each in history if each.account in first]
     no_shares = Testimony({}, (), {})
     found = judge(events, no_shares, FinalState(), vault.limit, first)
-    judged = [str(each) for each in found]
     violations = [text for each in own for text in each.expect.broken]
-    violations += [text for text in judged if UNDECIDED not in text]
-    doubts = [*_doubts(accounts, calls), *(text for text in judged if UNDECIDED in text)]
+    violations += [str(each) for each in found if not each.is_undecided]
+    doubts = [*_doubts(accounts, calls), *(str(each) for each in found if each.is_undecided)]
     owners = [each for each in own if isinstance(each, Owner)]
     guessers = [each for each in own if isinstance(each, Guesser)]
     otherwise: Answer = "unknown" if doubts else "no"

@@ -256,9 +256,9 @@ def _of_cluster_file(
     """The node has missed a change; `revision` and `level` are the highest of all nodes."""
     if report.revision < revision:
         text = f"has revision {report.revision} of the cluster file, but others have {revision}"
-        if report.level == level:  # otherwise the next alarm names the command
+        if needs_sync := report.level == level:  # otherwise the next alarm names the command
             text += f": {SYNC}"
-        yield Alarm("warning", f"{node.name} {text}", "ChangeUnfinished")
+        yield Alarm("warning", f"{node.name} {text}", "ChangeUnfinished", needs_sync=needs_sync)
     if report.level < level:
         text = f"is at level {report.level}, others {level}: run 'quorumvault cluster finalize'"
         yield Alarm("warning", f"{node.name} {text}", "ChangeUnfinished")

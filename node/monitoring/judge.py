@@ -197,6 +197,7 @@ def _node_line(
             label="no answer", detail=answer.reason, leads=leads, lag=None, heard_ms=heard_ms,
             hsm="unknown", state_hash="unknown", problem=answer.reason,
             running=links.is_running(place.node), votes=links.is_running(place.node),
+            bad_certificate=answer.bad_certificate,
         )  # fmt: skip
     state, detail = _state(answer, links)
     label = _cause(answer) if state == "not ready" else state

@@ -14,9 +14,7 @@ OUTAGES: Final = ("NoLeader", "ShareGiversShort", "ClientsRefused", "TenantRefus
 OVERLOADED: Final = "Overloaded"
 """The runbook of the alarm that the vault is turning calls away."""
 SYNC: Final = "run 'quorumvault member sync --cluster DIR'"
-"""Ends the alarm about a node that has missed a change of the cluster file."""
-CLOSED_AFTER_HANDSHAKE: Final = "Remote end closed connection without response"
-"""With TLS 1.3, this can be all that the operator learns when a node rejects their certificate."""
+"""The next step for a node that has missed a change of the cluster file."""
 
 Verdict = Literal["healthy", "degraded", "no-quorum"]
 NodeState = Literal["ready", "drained", "not ready", "cut off", "no answer"]
@@ -38,6 +36,8 @@ class Silent:
     """A node without a status report, and why."""
 
     reason: str
+    bad_certificate: bool = field(default=False, kw_only=True)
+    """Its certificate or the operator's was refused, or may have been."""
 
 
 @dataclass(frozen=True)
@@ -90,6 +90,8 @@ class NodeLine:
     """It answers, or a majority of the answering nodes hears it."""
     votes: bool = field(default=False, kw_only=True)
     """The quorum can count on it. A running node that does not answer is assumed to vote."""
+    bad_certificate: bool = field(default=False, kw_only=True)
+    """It does not answer, and a certificate may be the cause."""
 
     @property
     def name(self) -> str:
@@ -107,6 +109,8 @@ class Alarm:
     """The alert that fires if the problem lasts. Its page in docs/runbooks has the same name."""
     degrades: bool = True
     """The cluster does not count as healthy while this alarm exists."""
+    needs_sync: bool = False
+    """`SYNC` ends this alarm."""
 
 
 @dataclass(frozen=True)
@@ -201,7 +205,7 @@ class Overview:
         pages = [alarm.runbook for alarm in self.alarms if alarm.runbook in OUTAGES]
         if pages and any(alarm.runbook == "FilesGone" for alarm in self.alarms):
             pages = ["FilesGone"]  # the other runbooks may advise a restart, which loses the data
-        elif "NoLeader" in pages and any(alarm.text.endswith(SYNC) for alarm in self.alarms):
+        elif "NoLeader" in pages and any(alarm.needs_sync for alarm in self.alarms):
             return (
                 f"{SYNC}, because a node has missed a change of the cluster file. If that does not"
                 " help, follow docs/runbooks/NoLeader.md"
@@ -226,7 +230,7 @@ def restart_advice(nodes: Sequence[NodeLine]) -> list[str]:
     A restart closes a node's links, and a bad certificate cannot open them again.
     """
     silent = unseen(nodes)
-    refused = [each.node for each in nodes if each.node in silent and _is_refusal(each.detail)]
+    refused = [each.node for each in nodes if each.node in silent and each.bad_certificate]
     hanging = ranges(node for node in silent if node not in refused)
     voting = sum(each.votes for each in nodes)
     advice = []
@@ -246,10 +250,6 @@ def restart_advice(nodes: Sequence[NodeLine]) -> list[str]:
             "machine either, it hangs, so restart it, one node at a time"
         )
     return advice
-
-
-def _is_refusal(reason: str) -> bool:
-    return "certificate" in reason or reason == CLOSED_AFTER_HANDSHAKE
 
 
 def _step_for_silent(nodes: Sequence[NodeLine]) -> str:

@@ -384,7 +384,7 @@ def status_of(node: int, answer: HttpResponse | Silent) -> StatusReport | Silent
     if isinstance(answer, Silent):
         return answer
     if answer.status != 200:
-        return Silent(_refused(answer).reason)
+        return Silent(_refused(answer).reason, bad_certificate=answer.status == 403)
     try:
         report = decode(answer.body, StatusReport)
     except Unintelligible as error:

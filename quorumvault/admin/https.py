@@ -30,7 +30,7 @@ import aiohttp
 
 from cluster.transport import dial, http_client, names
 from node.monitoring.untrusted import cut
-from node.monitoring.verdict import CLOSED_AFTER_HANDSHAKE, Silent
+from node.monitoring.verdict import Silent
 from quorumvault.admin.errors import InvalidInputError
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import (
@@ -86,6 +86,12 @@ class OtherNode(Silent):
 
 class Rejected(Silent):
     """The listener was reached, but TLS failed or it closed the connection without an answer."""
+
+
+CLOSED_AFTER_HANDSHAKE: Final = Rejected(
+    "Remote end closed connection without response", bad_certificate=True
+)
+"""With TLS 1.3, this can be all that the operator learns when a node rejects their certificate."""
 
 
 class Expired(Rejected):
@@ -246,7 +252,7 @@ async def _without_retry(
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
         # The handshake is over. If our request was still unread, the server's close is a reset.
         is_reset = isinstance(error, OSError) and error.errno in (errno.ECONNRESET, errno.EPIPE)
-        failure = Rejected(CLOSED_AFTER_HANDSHAKE) if is_reset else _silent(error)
+        failure = CLOSED_AFTER_HANDSHAKE if is_reset else _silent(error)
         raise _UnansweredError(failure) from error
 
 
@@ -335,22 +341,25 @@ def _silent(error: BaseException) -> Silent:
     if isinstance(error, aiohttp.InvalidURL):
         return Silent(f"{cut(str(error.url), MAX_REASON)}: not an HTTP URL")
     if isinstance(error, dial.WrongServerError):
-        return OtherNode(str(error))
+        return OtherNode(str(error), bad_certificate=True)
     if isinstance(error, aiohttp.ClientPayloadError):
         return _CUT
     if isinstance(error, aiohttp.ServerDisconnectedError):
-        return Rejected(CLOSED_AFTER_HANDSHAKE)
+        return CLOSED_AFTER_HANDSHAKE
     while isinstance(error, aiohttp.ClientError) and isinstance(error.__cause__, OSError):
         error = error.__cause__
     text = getattr(error, "strerror", None) or getattr(error, "message", None) or str(error)
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError | socket.gaierror):
         text = os.strerror(error.errno) if error.errno else text or _CLOSED_IN_HANDSHAKE
     if getattr(error, "verify_code", None) == X509_V_ERR_CERT_HAS_EXPIRED:
-        return Expired(cut(text, MAX_REASON))
+        return Expired(cut(text, MAX_REASON), bad_certificate=True)
     if getattr(error, "verify_code", None) == X509_V_ERR_CERT_NOT_YET_VALID:
         text += f"; this machine's clock says {time.strftime('%Y-%m-%d', time.gmtime())}"
     rejected = isinstance(error, ssl.SSLError | ConnectionResetError | BrokenPipeError)
-    return (Rejected if rejected else Silent)(cut(text, MAX_REASON) or type(error).__name__)
+    # Only OpenSSL's own words tell whether an alert is about a certificate.
+    is_bad = isinstance(error, ssl.SSLError) and "certificate" in str(error).lower()
+    reason = cut(text, MAX_REASON) or type(error).__name__
+    return (Rejected if rejected else Silent)(reason, bad_certificate=is_bad)
 
 
 def _owner(tls: ssl.SSLObject) -> str:

@@ -20,7 +20,7 @@ import pytest
 import trustme
 
 from cluster.transport import dial
-from node.monitoring.verdict import CLOSED_AFTER_HANDSHAKE, Silent
+from node.monitoring.verdict import Silent
 from quorumvault.admin import debug_bundle
 from quorumvault.admin.client import ClusterNode
 from quorumvault.admin.https import HttpResponse, Rejected, get_all, request
@@ -158,7 +158,7 @@ def test_only_an_end_after_the_handshake_may_mean_a_rejected_certificate(end, is
     with listening(end) as listener:
         found = ask(listener.url.replace("http", "https") if is_in_handshake else listener.url)
     assert isinstance(found, Rejected)
-    assert (found.reason == CLOSED_AFTER_HANDSHAKE) != is_in_handshake
+    assert found.bad_certificate != is_in_handshake
 
 
 def test_a_timeout_in_the_last_moment_of_the_handshake_leaves_no_socket_open(monkeypatch):

@@ -687,11 +687,12 @@ def test_slow_disks_degrade_the_vault_when_every_majority_has_one(lagging, down,
 
 # ---- nodes that run, but do not answer the operator
 
-EXPIRED = "certificate verify failed: certificate has expired"
+REFUSED = Silent("closed", bad_certificate=True)
+HANGS = Silent("no answer from certificates.example within 3 s")
 
 
-def hidden(told, *nodes, reason="no answer within 3 s"):
-    told.update(dict.fromkeys(nodes, Silent(reason)))
+def hidden(told, *nodes, reason=HANGS):
+    told.update(dict.fromkeys(nodes, reason))
     return told
 
 
@@ -706,13 +707,12 @@ def test_nodes_that_the_others_hear_are_running_but_not_healthy(nodes):
 @pytest.mark.parametrize(
     ("silent", "reason", "down", "advice"),
     [
-        ((1,), "no answer within 3 s", (), "it hangs, so restart it"),
-        ((1,), "no answer within 3 s", (5,), "it hangs, so restart it"),
-        ((1, 2, 3), "Connection reset by peer", (), "it hangs, so restart it"),
-        ((1,), "no answer within 3 s", (4, 5), "do not restart node 1 yet"),
-        ((1,), EXPIRED, (), "do not restart node 1, whose open links"),
-        ((1, 2, 3), EXPIRED, (), "do not restart node 1-3, whose open links"),
-        ((1,), "Remote end closed connection without response", (), "do not restart node 1, whose"),
+        ((1,), HANGS, (), "it hangs, so restart it"),
+        ((1,), HANGS, (5,), "it hangs, so restart it"),
+        ((1, 2, 3), HANGS, (), "it hangs, so restart it"),
+        ((1,), HANGS, (4, 5), "do not restart node 1 yet"),
+        ((1,), REFUSED, (), "do not restart node 1, whose open links"),
+        ((1, 2, 3), REFUSED, (), "do not restart node 1-3, whose open links"),
     ],
 )
 def test_a_restart_is_forbidden_only_where_it_does_harm(silent, reason, down, advice):
@@ -772,7 +772,7 @@ def test_an_operator_who_reaches_no_node_is_not_told_to_start_running_ones():
 def test_doctor_names_an_expired_certificate_and_its_renewal():
     facts = NodeFacts(
         node=1, seat=1, dc="frankfurt", client="", ops="", not_after=None, clock_ahead_s=None,
-        admin=EXPIRED, report=None,
+        admin="certificate verify failed: certificate has expired", report=None,
     )  # fmt: skip
     (finding,) = (each for each in judge_online.listeners([facts]) if each.next_step)
     assert "renew" in finding.next_step

@@ -65,6 +65,8 @@ class NodeFacts(Struct, frozen=True):
     """For how long the client listener's certificate is valid in all."""
     addresses: dict[str, list[AddressResult]] = {}
     """The result of `address_check.try_each`, by listener."""
+    bad_certificate: bool = False
+    """A certificate may be why the admin listener does not answer."""
 
     @property
     def name(self) -> str:
@@ -128,6 +130,7 @@ def _facts(
         not_after=None if shown is None else shown.not_valid_after_utc,
         clock_ahead_s=min(clocks, key=abs, default=None),
         report=None if isinstance(status, Silent) else status,
+        bad_certificate=isinstance(status, Silent) and status.bad_certificate,
         key_exchange=key_exchange,
         validity=None if shown is None else validity(shown),
     )

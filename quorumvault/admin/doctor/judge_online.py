@@ -51,7 +51,10 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
     """Check the cluster as a whole, then its listeners, then the status that each node reports."""
     found = judge_cluster(
         [NodeLocation(each.node, each.seat, each.dc) for each in nodes],
-        {each.node: each.report or Silent(each.admin) for each in nodes},
+        {
+            each.node: each.report or Silent(each.admin, bad_certificate=each.bad_certificate)
+            for each in nodes
+        },
     )
     reports = [(each, each.report) for each in nodes if each.report is not None]
     findings = [cluster(found), *listeners(nodes), *addresses(nodes)]
