@@ -20,6 +20,7 @@ import structlog
 
 from chaos.sim import Account, World
 from cluster.host.host import Host
+from cluster.limits import LAZY_PUTS_NS, SECOND
 from cluster.state_machine.commands import Barrier
 from cluster.storage.disk_space import Space
 from cluster.vault_backup.document import Author, new_id, time_of
@@ -125,7 +126,7 @@ class Vault:
     def _source(self, node):
         async def propose(command, shard):
             result = self.world.outcome(node, command, shard=shard, timeout_s=2)
-            self.world.run(0.15)  # until the store has it
+            self.world.run(LAZY_PUTS_NS / SECOND + 0.05)  # until the store has it
             return result
 
         machine = self.world.nodes[node]
