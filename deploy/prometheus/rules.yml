@@ -122,28 +122,6 @@ groups:
             Prometheus has stored no sample of a node for two minutes, or it cannot reach two or
             more nodes that serve the probe.
           runbook_url: "{{ $externalURL }}/user/runbooks/MonitoringBlind.md"
-      # The next try may come at any time, as group_interval says, so a failure counts until a delivery.
-      # Alertmanager adds receiver_name only with --enable-feature=receiver-name-in-metrics. Without it,
-      # a delivery may have been another receiver's.
-      - alert: NotificationsFailing
-        expr: |-
-          sum by (integration, receiver_name) (increase(alertmanager_notifications_failed_total[5m])) > 0
-          or sum by (integration, receiver_name) (increase(alertmanager_notifications_failed_total[1h])) > 0
-            and on (integration, receiver_name) ALERTS{alertname="NotificationsFailing"}
-            unless on (integration, receiver_name) changes(
-              (alertmanager_notification_requests_total{receiver_name!=""} - alertmanager_notification_requests_failed_total)[10m:1m]) > 0
-        for: 10m
-        labels:
-          severity: ticket
-        annotations:
-          summary: "Alertmanager cannot notify through {{ $labels.integration }}"
-          description: >-
-            Alertmanager has failed to deliver a notification, and has not recovered for ten minutes.
-            Its log has the receiver's answer.
-          condition: >-
-            Alertmanager has failed to deliver a notification in the last five minutes, or in the
-            last hour without a later delivery to that receiver.
-          runbook_url: "{{ $externalURL }}/user/runbooks/NotificationsFailing.md"
       - alert: RulesFailing
         expr: |-
           label_replace(increase(prometheus_rule_evaluation_failures_total{rule_group=~".*;quorumvault.*"}[5m]) > 0, "finding", "fails", "", "")
@@ -1103,6 +1081,28 @@ groups:
 
   - name: quorumvault-long-windows
     rules:
+      # The next try may come at any time, as group_interval says, so a failure counts until a delivery.
+      # Alertmanager adds receiver_name only with --enable-feature=receiver-name-in-metrics. Without it,
+      # a delivery may have been another receiver's.
+      - alert: NotificationsFailing
+        expr: |-
+          sum by (integration, receiver_name) (increase(alertmanager_notifications_failed_total[5m])) > 0
+          or sum by (integration, receiver_name) (increase(alertmanager_notifications_failed_total[1h])) > 0
+            and on (integration, receiver_name) ALERTS{alertname="NotificationsFailing"}
+            unless on (integration, receiver_name) changes(
+              (alertmanager_notification_requests_total{receiver_name!=""} - alertmanager_notification_requests_failed_total)[10m:1m]) > 0
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Alertmanager cannot notify through {{ $labels.integration }}"
+          description: >-
+            Alertmanager has failed to deliver a notification, and has not recovered for ten minutes.
+            Its log has the receiver's answer.
+          condition: >-
+            Alertmanager has failed to deliver a notification in the last five minutes, or in the
+            last hour without a later delivery to that receiver.
+          runbook_url: "{{ $externalURL }}/user/runbooks/NotificationsFailing.md"
       # A trend is too steep after a large file was removed, or with less than six hours of data. So the
       # room that was really lost in six hours must fill the rest in four days too.
       - alert: DiskFillsSoon
