@@ -217,7 +217,7 @@ def aged(bench, *nodes):
     bench.do(*(f.DiskCopied(node) for node in nodes))
     replies = bench.guess(bench.world.nodes[bench.world.leader()])
     bench.world.until(lambda: replies, 5)
-    bench.world.run(0.2)
+    bench.world.run(0.5)  # The entry and then the mark may each wait for a heartbeat.
 
 
 @pytest.mark.parametrize("count", [1, 2])

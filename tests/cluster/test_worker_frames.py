@@ -47,6 +47,7 @@ def items_of(shards):
             m.Nack(shard, "busy", 0, [(1, 1)]),
             m.Accepted(shard, 1, 1, [1]),
             m.SnapshotProgress(shard, "out", "going"),
+            m.Waiting(shard, [2]),
             m.LedgerRequest(shard),
             m.LedgerOffer(shard, "out", 1, 1, bytes(32)),
         ]

@@ -36,6 +36,7 @@ ALLOWED = {
     "cluster/transport/outgoing.py": (4, "one connection"),
     "cluster/transport/tcp.py": (2, "one transfer"),
     "node/admission/queue.py": (1, "one request"),
+    "node/api/first_era.py": (1, "one request"),
     "node/config/cluster_updates.py": (1, "one request"),
     "node/console/state.py": (1, "one request"),
     "node/console/stream.py": (2, "one request"),

@@ -8,6 +8,7 @@ from uuid import UUID
 import pytest
 from cryptography import x509
 
+from cluster.limits import TICK_MS
 from cluster.transport.certificates import create_authority, issue, node_uri
 from node.monitoring.timings import BATCHES, LAG_S, Timings
 from node.status.reporter import certificate_lines
@@ -57,10 +58,10 @@ def test_the_longest_delay_is_reported_for_ten_seconds():
     clock = Clock()
     timings = Timings(clock)
     timings.tick_late(0.25)
-    for _ in range(int(LAG_S / 0.05)):
+    for _ in range(int(LAG_S * 1000 / TICK_MS)):
         timings.tick_late(0.001)
         assert timings.loop_lag_ms() == 250.0
-        clock.now += 0.05
+        clock.now += TICK_MS / 1000
     clock.now = 110.1
     timings.tick_late(0.002)
     assert timings.loop_lag_ms() == 2.0

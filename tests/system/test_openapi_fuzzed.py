@@ -169,6 +169,7 @@ def test_valid_calls_get_described_answers(
     era = account.look(1).era
     assert client.ask(account.url(2), "DELETE", f"/v1/record?era={era - 1}").code == "stale"
     client.must(account.url(2), "DELETE", f"/v1/record?era={era}")
+    assert account.look(3).state == "none"  # Before that, node 3 would suspect a late copy.
     assert account.attempt(3, wrong).code == "not-registered"
     account.close()
     assert {name for name, statuses in client.seen.items() if 200 in statuses} == set(CALLS)

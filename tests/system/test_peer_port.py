@@ -486,7 +486,7 @@ def test_an_invalid_host_frame_closes_only_the_link(
     frames = {
         "nothing": lambda _to, _other: b"",
         "noise": lambda _to, _other: os.urandom(300),
-        "another version": lambda _to, _other: msgspec.msgpack.encode([2, 1, []]),
+        "another version": lambda _to, _other: msgspec.msgpack.encode([99, 1, []]),
         "text that is not UTF-8": lambda _to, _other: believed.frame(
             SnapshotProgress(0, "a", "going")
         ).replace(b"going", b"\xa5oing"),

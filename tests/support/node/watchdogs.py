@@ -126,7 +126,10 @@ async def shutdown(device):
 
 async def audit_trail(device):
     recorder = SimpleNamespace(
-        _write=lambda _: asyncio.to_thread(device), _set_failure=id, record_later=id
+        _write=lambda _: asyncio.to_thread(device),
+        _set_failure=id,
+        _busy=asyncio.Event(),
+        record_later=id,
     )
     await Recorder.record(recorder, "ada", {})
 
