@@ -263,16 +263,16 @@ def test_an_account_left_out_of_a_snapshot_gets_no_shares_for_its_next_registrat
         assert given is gives
 
 
-def test_a_forged_maximum_ledger_floor_blocks_the_shares_of_an_account_permanently(attack):
+@pytest.mark.parametrize("node", HONEST)
+def test_a_forged_maximum_ledger_floor_blocks_the_shares_of_an_account_permanently(attack, node):
     account = attack.account
     tombstone = Record(2**40, 2**40 - 1, None, None, (), None, False)
-    for node in HONEST:
-        assert attack.attacker.install(node, {account.record_id: tombstone})
-        assert attack.attacker.nodes[node].host.ledger_row(account.record_id).floor == 2**40 - 1
-        assert attack.attacker.install(node, {})
-        attack.attacker.commit(node, account.register(0), account.activate(0), account.charge(1, 1))
-        assert not attack.attacker.gives(node, account.record_id, account.attempt(1))
-        assert "before this account's" in attack.attacker.alarms(node)
+    assert attack.attacker.install(node, {account.record_id: tombstone})
+    assert attack.attacker.nodes[node].host.ledger_row(account.record_id).floor == 2**40 - 1
+    assert attack.attacker.install(node, {})
+    attack.attacker.commit(node, account.register(0), account.activate(0), account.charge(1, 1))
+    assert not attack.attacker.gives(node, account.record_id, account.attempt(1))
+    assert "before this account's" in attack.attacker.alarms(node)
 
 
 def test_forged_charges_fill_the_ledger_and_use_up_the_guesses_on_that_node(attack):
