@@ -28,7 +28,10 @@ from chaos.docker.containers import (
 )
 from chaos.driver import DriverError, FaultRefusedError
 from cluster.membership.cluster_file import ClusterFile, load
+from quorumvault.admin.errors import InvalidInputError
+from quorumvault.admin.site.env_file import EnvFile
 from quorumvault_engines.durable_file import replace_file
+from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -40,9 +43,6 @@ CEREMONY: Final = "/root/ceremony"
 """Where every node's container has the volume `ceremony`."""
 WITNESS_VARIABLE: Final = "QUORUMVAULT_WITNESS_FILE"
 _PROJECT: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
-_NAME_IN_ENV_FILE: Final = re.compile(
-    r"""^\s*(?:export\s+)?COMPOSE_PROJECT_NAME\s*=[ \t]*['"]?([^\s'"]*)""", re.MULTILINE
-)
 
 
 def project_of(folder: Path, environment: Mapping[str, str]) -> str:
@@ -52,11 +52,12 @@ def project_of(folder: Path, environment: Mapping[str, str]) -> str:
             f"{folder} has no stack for tests: name the folder deploy of the clone in which you "
             "ran 'make up'. The site of a real vault takes no faults"
         )
-    file = folder / ".env"
-    text = file.read_text("utf-8-sig", "replace") if file.exists() else ""
     given = (environment.get(name, "") for name in ("QUORUMVAULT_PROJECT", "COMPOSE_PROJECT_NAME"))
-    names = (*map(str.strip, given), *_NAME_IN_ENV_FILE.findall(text)[-1:])
-    project = next(filter(None, names), DEFAULT_PROJECT)
+    named = next(filter(None, map(str.strip, given)), "")
+    try:
+        project = named or EnvFile(folder / ".env").get("COMPOSE_PROJECT_NAME", DEFAULT_PROJECT)
+    except (InputError, InvalidInputError) as error:
+        raise FaultRefusedError(str(error)) from error
     if not _PROJECT.fullmatch(project):
         raise FaultRefusedError(
             f"{project[:70]!r} is no name of a Compose project: correct QUORUMVAULT_PROJECT or "

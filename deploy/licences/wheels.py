@@ -20,6 +20,7 @@ UNDECLARED: Final = {
     "s3fs": "BSD-3-Clause",
     "segno": "BSD-3-Clause",
     "shellingham": "ISC",
+    "webencodings": "BSD-3-Clause",
 }
 """The licences of the packages whose metadata has no SPDX expression, as their texts state them."""
 

@@ -1,6 +1,6 @@
 """The reader of small files: bytes, text, secrets, JSON and TOML. A pipe is read like a file.
 
-Text may be UTF-8, or UTF-16 or UTF-32 with a byte-order mark, and may have any line ending. Only
+Text may be UTF-8, or UTF-16 with a byte-order mark, and may have any line ending. Only
 passwords and PINs must be UTF-8. TOML and JSON are refused if they use a key twice or are nested
 deeper than MAX_DEPTH. JSON may have neither comments nor a comma after the last item.
 """
@@ -8,12 +8,15 @@ deeper than MAX_DEPTH. JSON may have neither comments nor a comma after the last
 from __future__ import annotations
 
 import codecs
+import io
 import json
 import os
 import re
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+
+import webencodings
 
 from quorumvault_engines.inputs import InputError
 
@@ -31,10 +34,6 @@ _FILE_SUFFIXES: Final = (".der", ".json", ".key", ".pem", ".txt", VERBATIM)
 _FILE_NAMES: Final = ("pin", "so-pin")
 """The names that the installations give to the PIN files."""
 _EARLIER: Final = f"(if version 0.1.0 set the secret from this file, add {VERBATIM} to its name)"
-_ENCODINGS: Final = (
-    ((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-32"),  # first: starts like UTF-16's mark
-    ((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE), "utf-16"),
-)
 _KEY_PART: Final = r"""(?:[\w-]++|"(?:\\.|[^"\\\n])*+"|'[^'\n]*+')"""
 _LONG_KEY: Final = rf"(?m)(?:^|[{{,])[ \t\[]*+(?:{_KEY_PART}[ \t]*+\.[ \t]*+){{{MAX_DEPTH}}}"
 _LOOKALIKES: Final = {
@@ -97,17 +96,24 @@ def _is_file_name(path: Path) -> bool:
     return path.suffix in _FILE_SUFFIXES or path.name in _FILE_NAMES
 
 
-def decode_text(data: bytes, where: str) -> str:
-    """UTF-8, or the encoding of a byte-order mark; without the mark, and with LF as line end."""
-    encoding = next((name for marks, name in _ENCODINGS if data.startswith(marks)), "utf-8")
+def open_text(file: io.BufferedReader, errors: str) -> io.TextIOWrapper:
+    """Read UTF-8, or the encoding of a byte-order mark, with LF as line end. The mark stays."""
+    _, encoding = webencodings.decode(file.peek(3)[:3], "utf-8")
+    return io.TextIOWrapper(file, encoding.name, errors)
+
+
+def decode_text(data: bytes, where: str, errors: str = "strict", *, zeros: bool = False) -> str:
+    """The text without its mark. `errors` is as for `bytes.decode`; `zeros` allows zero bytes."""
     try:
-        text = data.decode(encoding)
+        text = open_text(io.BufferedReader(io.BytesIO(data)), errors).read()
+        end = -1 if zeros else text.find("\0")
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise InputError(f"{where} is not UTF-8 text (line {line}); save it as UTF-8") from None
-    if "\0" in text:
-        raise InputError(f"{where} is not UTF-8 text (it has zero bytes); save it as UTF-8")
-    return text.lstrip(MARK).replace("\r\n", "\n").replace("\r", "\n")
+        text = decode_text(data[: error.start], where, "replace", zeros=True)
+        end = len(text)
+    if end >= 0:
+        line = text.count("\n", 0, end) + 1
+        raise InputError(f"{where} is not UTF-8 text (line {line}); save it as UTF-8")
+    return text.lstrip(MARK)
 
 
 def read_text(path: Path | None, what: str, limit: int = MAX_BYTES, *, secret: bool = False) -> str:

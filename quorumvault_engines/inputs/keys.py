@@ -23,15 +23,16 @@ if TYPE_CHECKING:
 
 def read_private_key(path: Path, what: str) -> PrivateKeyTypes:
     """A private key without a passphrase."""
-    data = _plain(read_bytes(path, what, secret=True), what)
-    for load in (
-        serialization.load_pem_private_key,
-        serialization.load_der_private_key,
-        serialization.load_ssh_private_key,
+    raw = read_bytes(path, what, secret=True)
+    data = _plain(raw, what)
+    for load, form in (
+        (serialization.load_pem_private_key, data),
+        (serialization.load_der_private_key, raw),
+        (serialization.load_ssh_private_key, data),
     ):
         try:
             with contextlib.suppress(ValueError, UnsupportedAlgorithm):
-                key = cast("PrivateKeyTypes", load(data, None))
+                key = cast("PrivateKeyTypes", load(form, None))
                 private_pem(key)  # This refuses OpenSSH's composite keys, which have no other form.
                 return key
         except TypeError:
@@ -51,14 +52,15 @@ def private_pem(key: PrivateKeyTypes) -> bytes:
 
 def read_public_key(path: Path, what: str) -> PublicKeyTypes:
     """A public key."""
-    data = _plain(read_bytes(path, what), what)
-    for load in (
-        serialization.load_pem_public_key,
-        serialization.load_der_public_key,
-        serialization.load_ssh_public_key,
+    raw = read_bytes(path, what)
+    data = _plain(raw, what)
+    for load, form in (
+        (serialization.load_pem_public_key, data),
+        (serialization.load_der_public_key, raw),
+        (serialization.load_ssh_public_key, data),
     ):
         with contextlib.suppress(ValueError, UnsupportedAlgorithm):
-            key = cast("PublicKeyTypes", load(data))
+            key = cast("PublicKeyTypes", load(form))
             # This refuses OpenSSH's composite keys, which have no other form.
             key.public_bytes(
                 serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
@@ -74,12 +76,12 @@ def read_certificates(path: Path, what: str) -> list[x509.Certificate]:
 
 def parse_certificates(data: bytes, where: str) -> list[x509.Certificate]:
     """All certificates in `data`; at least one."""
-    data = _plain(data, where)
+    text = _plain(data, where)
     with contextlib.suppress(ValueError, x509.InvalidVersion):
-        return x509.load_pem_x509_certificates(data)
+        return x509.load_pem_x509_certificates(text)
     with contextlib.suppress(ValueError, x509.InvalidVersion):
         return [x509.load_der_x509_certificate(data)]
-    raise _wrong_kind(where, data, "certificate")
+    raise _wrong_kind(where, text, "certificate")
 
 
 def certificate_file(cert: Path, key: Path) -> Path:
@@ -108,10 +110,8 @@ def _pem(found: list[x509.Certificate]) -> str:
 
 
 def _plain(data: bytes, what: str) -> bytes:
-    try:
-        text = decode_text(data, what).replace(MARK, "")  # joined files have marks inside
-    except InputError:
-        return data  # DER, or PEM with a comment in another encoding
+    """The file as PEM wants it. A comment may have any encoding, and joined files have marks."""
+    text = decode_text(data, what, "replace", zeros=True).replace(MARK, "")
     return "\n".join(line.strip() for line in text.strip().split("\n")).encode() + b"\n"
 
 

@@ -49,6 +49,25 @@ def test_the_file_of_settings_is_read_as_make_reads_it(deploy, text):
     assert project_of(deploy, {}) == wanted
 
 
+@pytest.mark.parametrize("rest", [": mine", "=${USER}"])
+def test_a_name_that_has_two_readings_does_not_select_the_default_stack(deploy, rest):
+    (deploy / ".env").write_text(f"COMPOSE_PROJECT_NAME{rest}\n")
+    with pytest.raises(FaultRefusedError, match=r"\.env: .*write COMPOSE_PROJECT_NAME=VALUE"):
+        project_of(deploy, {})
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-32"])
+def test_settings_that_are_not_text_do_not_count_as_empty(deploy, encoding):
+    (deploy / ".env").write_text("COMPOSE_PROJECT_NAME=mine\n", encoding)
+    with pytest.raises(FaultRefusedError, match=r"\.env is not UTF-8 text \(line 1"):
+        project_of(deploy, {})
+
+
+def test_a_comment_may_have_any_encoding(deploy):
+    (deploy / ".env").write_bytes(b"# Z\xfcrich\nCOMPOSE_PROJECT_NAME=mine\n")
+    assert project_of(deploy, {}) == "mine"
+
+
 def test_the_variables_come_before_the_file(deploy):
     (deploy / ".env").write_text("COMPOSE_PROJECT_NAME=third\n")
     second = {"COMPOSE_PROJECT_NAME": "second", "QUORUMVAULT_PROJECT": ""}

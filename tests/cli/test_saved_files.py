@@ -19,11 +19,14 @@ from hsm.ceremony import join_seat_key, split_seat_key
 from hsm.errors import WordsWrong
 from node.config import node_toml as configuration
 from quorumvault import connection
+from quorumvault.admin.audit.sources import read_file
 from quorumvault.admin.client import AdminClient
 from quorumvault.admin.create import create_cluster
+from quorumvault.backup.key import digits
 from quorumvault.cli import hsm
+from quorumvault.cli.backup import prompts
 from quorumvault_engines.inputs import InputError, files, values
-from quorumvault_engines.inputs.keys import read_public_key
+from quorumvault_engines.inputs.keys import read_certificates, read_public_key
 from tests.support.node.node_toml import node_toml
 
 SAVED = {
@@ -134,6 +137,11 @@ def test_a_password_or_pin_is_the_text_that_the_editor_shows(write, form):
         (files.read_json, b'{"a": 1, "a": 2}', "used twice"),
         (files.read_json, b"[" * 99 + b"]" * 99, "nested"),
         (files.read_json, "{}".encode("utf-16-le"), "not UTF-8"),
+        (files.read_json, "{}".encode("utf-32"), r"not UTF-8 text \(line 1\); save it as UTF-8"),
+        (files.read_json, "\u010a\n{}".encode("utf-16")[:-1], r"not UTF-8 text \(line 2"),
+        (files.read_toml, b"\xef\xbb\xbf\r\n\r\n# Z\xfcrich", r"not UTF-8 text \(line 3"),
+        (files.read_toml, b"\n\0", r"not UTF-8 text \(line 2"),
+        (files.read_pin, b"caf\xe9", "not UTF-8 text; save it as UTF-8"),
         (files.read_token, b"a.b.c\nd.e.f", "keep only the token"),
         (files.read_pin, b"# seat 1\n1234\n", "more than one line"),
     ],
@@ -142,6 +150,29 @@ def test_a_password_or_pin_is_the_text_that_the_editor_shows(write, form):
 def test_a_refusal_names_the_place_and_the_cause(write, read, data, says):
     with pytest.raises(InputError, match=f"--option .*file.*{says}"):
         read(write(data), "--option")
+
+
+@pytest.mark.parametrize(
+    "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32", "cp1252"]
+)
+@pytest.mark.parametrize(
+    ("label", "space"),
+    [("", " "), ("Schlüssel\r\n", "\xa0"), ("Clé\n", "-"), ("Clé:\n", " \u2013 ")],
+)
+def test_saved_digits_open_in_any_encoding(write, encoding, label, space):
+    text = label + digits.show_digits(SEAT_KEY).replace(" ", space)
+    assert digits.read_digits(prompts._digits_of(str(write(text.encode(encoding))))) == SEAT_KEY
+
+
+@pytest.mark.parametrize("between", [b"", b"\xef\xbb\xbf", b"# Z\xfcrich\r\n\xef\xbb\xbf"])
+def test_joined_certificates_may_have_marks_and_comments(write, cluster, between):
+    pem = (cluster / "ca.pem").read_bytes()
+    assert len(read_certificates(write((between + pem) * 2), "x")) == 2
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_mark_is_no_line_of_an_audit_trail(write, encoding):
+    assert not list(read_file(write("\r\n".encode(encoding))))
 
 
 def test_an_endless_file_is_refused():

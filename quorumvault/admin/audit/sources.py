@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
-import io
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -11,6 +9,7 @@ from msgspec import Struct
 from node.audit.lines import Line, parse_line
 from quorumvault.admin.client import NodeDiskError
 from quorumvault.admin.errors import AdminError, InvalidInputError
+from quorumvault_engines.inputs.files import MARK, open_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,14 +31,12 @@ class _Signed(Struct):
 def read_file(path: Path) -> Iterator[tuple[str, bytes]]:
     """Yield `FILE:NUMBER` and each line, without any text before the JSON (a syslog header)."""
     try:
-        with path.open("rb") as file:
-            wide = file.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-            with io.TextIOWrapper(file, "utf-16" if wide else "utf-8", "replace") as text:
-                for number, row in enumerate(iter(lambda: text.readline(MAX_LINE), ""), 1):
-                    if len(row) == MAX_LINE:
-                        raise InvalidInputError(f"{path}:{number} is too long for an audit line")
-                    if row.strip():
-                        yield f"{path}:{number}", row[max(0, row.find("{")) :].strip().encode()
+        with path.open("rb") as file, open_text(file, "replace") as text:
+            for number, row in enumerate(iter(lambda: text.readline(MAX_LINE), ""), 1):
+                if len(row) == MAX_LINE:
+                    raise InvalidInputError(f"{path}:{number} is too long for an audit line")
+                if row.lstrip(MARK).strip():
+                    yield f"{path}:{number}", row[max(0, row.find("{")) :].strip().encode()
     except OSError as error:
         raise InvalidInputError(
             f"{path} cannot be read ({error.strerror}): give a file of 'quorumvault audit export'"

@@ -24,7 +24,7 @@ class EnvFile:
         self.path = path
 
     def _text(self) -> str:
-        return decode_text(content(self.path), str(self.path))
+        return decode_text(content(self.path), str(self.path), "surrogateescape")
 
     def written(self, name: str) -> str | None:
         """What follows the name in its last line, or None if there is no such line."""
@@ -50,7 +50,7 @@ class EnvFile:
             elif self.get(name) != value:
                 lines = re.sub(_line(name), "", text).splitlines()
                 text = "\n".join([*lines, f"{name}={value}", ""])
-        return text.encode()
+        return text.encode(errors="surrogateescape")
 
 
 def _line(name: str) -> str:

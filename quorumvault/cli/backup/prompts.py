@@ -32,7 +32,6 @@ from quorumvault.cli.terminal import (
     source_path,
 )
 from quorumvault_engines.durable_file import sync_directory, write_new
-from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import decode_text, read_bytes, read_password
 
 if TYPE_CHECKING:
@@ -44,6 +43,8 @@ FEW_GUESSES: Final = 3
 """When only this many guesses remain, each one needs a confirmation."""
 STRENGTH_STYLES: Final = ("red", "red", "yellow", "green", "green")
 DIGITS_OPTION: Final = "--digits-file"
+_NOT_TEXT: Final = {0xDC00 + byte: " " if byte < 0xC0 else "x" for byte in range(0x80, 0x100)}
+"""A byte that is not text is never a digit. In old code pages it separates, or is in a label."""
 CLEAR_SCREEN: Final = "\x1b[H\x1b[2J\x1b[3J"
 
 
@@ -205,10 +206,7 @@ def _write_digits(file: Path, shown: str, option: str) -> str:
 
 def _digits_of(source: str, option: str = DIGITS_OPTION) -> str:
     data = read_bytes(source_path(source), option, secret=True)
-    try:
-        return decode_text(data, option)
-    except InputError:  # an old encoding, in which the digits are the same
-        return data.decode("latin-1")
+    return decode_text(data, option, "surrogateescape", zeros=True).translate(_NOT_TEXT)
 
 
 def check_digits_file(
