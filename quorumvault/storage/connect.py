@@ -38,8 +38,8 @@ SFTP: Final = frozenset({"sftp", "ssh"})
 SINGLE: Final = SFTP | {"ftp"}
 """Protocols whose package has one connection, which two threads must not use at once."""
 _PACKAGES: Final = {
-    **dict.fromkeys(S3, "'aiobotocore>=3.1' 's3fs>=2026.1,<2027'"),
-    **dict.fromkeys(SFTP, "'fsspec<2027' 'paramiko>=5.1,<6'"),
+    **dict.fromkeys(S3, "'aiobotocore>=3.1' 's3fs>=2026.1'"),
+    **dict.fromkeys(SFTP, "'paramiko>=5.1,<6'"),
     **dict.fromkeys(("gs", "gcs"), "gcsfs"),
     **dict.fromkeys(("az", "abfs", "abfss"), "adlfs"),
     "webdav": "'webdav4[fsspec]>=0.10'",
@@ -93,8 +93,12 @@ class Connections:
         """Close the connections that are not in use, if the package can."""
         if self._pool:
             self._pool.close()
-        else:
+        elif self._location.protocol not in S3:
             _close(self._first)
+        elif self.traffic and self.traffic.moved_s:  # or `s3` would look for credentials first
+            with contextlib.suppress(TimeoutError, RuntimeError):  # A forked process has no loop.
+                loop, client = self._first.loop, self._first.s3
+                asyncio.run_coroutine_threadsafe(_disconnect(client), loop).result(CLOSE_S)
 
     def _open(self) -> tuple[AbstractFileSystem, str]:
         """Open the package's file system; raises its exceptions."""
@@ -119,10 +123,6 @@ async def _disconnect(client: contextlib.AbstractAsyncContextManager[object]) ->
 
 
 def _close(fs: AbstractFileSystem) -> None:
-    if (client := getattr(fs, "_s3", None)) is not None:
-        with contextlib.suppress(TimeoutError, RuntimeError):  # A forked process has no loop.
-            loop = fs.loop
-            asyncio.run_coroutine_threadsafe(_disconnect(client), loop).result(CLOSE_S)
     # webdav4 has `client.http.close`, and paramiko has `client.close`.
     with contextlib.suppress(AttributeError):
         getattr(fs.client, "http", fs.client).close()

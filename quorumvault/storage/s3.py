@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from quorumvault.storage.errors import NotThere, StorageError, StorageUnreachable
 from quorumvault.storage.executor import ThreadExecutor
@@ -179,18 +179,17 @@ class S3Store(RemoteStore):
         raise refusal
 
     def _read(self, fs: AbstractFileSystem, path: str, start: int, end: int) -> bytes:
-        return asyncio.run_coroutine_threadsafe(_read(fs, path, start, end), fs.loop).result()
+        """Read a range of bytes. s3fs would keep in memory all that a provider sends beyond it."""
+        bucket, _, key = path.partition("/")
+        answer = fs.call_s3("get_object", Bucket=bucket, Key=key, Range=f"bytes={start}-{end - 1}")
+        reading = _read_and_close(answer["Body"], end - start)
+        return asyncio.run_coroutine_threadsafe(reading, fs.loop).result()
 
 
-async def _read(fs: AbstractFileSystem, path: str, start: int, end: int) -> bytes:
-    """Read a range of bytes. s3fs would keep in memory all that a provider sends beyond it."""
-    bucket, _, key = path.partition("/")
-    wanted = f"bytes={start}-{end - 1}"
-    response = await fs._call_s3("get_object", Bucket=bucket, Key=key, Range=wanted)  # noqa: SLF001
-    body = response["Body"]
+async def _read_and_close(body: Any, limit: int) -> bytes:
     try:
         data = bytearray()
-        while len(data) < end - start and (more := await body.read(end - start - len(data))):
+        while len(data) < limit and (more := await body.read(limit - len(data))):
             data += more
         return bytes(data)
     finally:

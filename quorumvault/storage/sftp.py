@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import TYPE_CHECKING, Any
+import stat
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlsplit
 
 import paramiko  # type: ignore[import-untyped]
-from fsspec.implementations.sftp import SFTPFileSystem  # type: ignore[import-untyped]
 from fsspec.utils import infer_storage_options
 from paramiko import Message, SFTPAttributes, sftp
 
@@ -24,10 +24,17 @@ from quorumvault.storage.ssh_login import Login
 if TYPE_CHECKING:
     from quorumvault.storage.urls import StorageUrl
 
+_POLICIES: Final = {
+    "auto_add": paramiko.AutoAddPolicy,
+    "warning": paramiko.WarningPolicy,
+    "reject": paramiko.RejectPolicy,
+}
+"""The values of the option `host_key_policy`. It applies before our own check of the host key."""
+
 
 def open_sftp(
     location: StorageUrl, options: dict[str, Any], login_s: float, call_s: float
-) -> tuple[SFTPFileSystem, str]:
+) -> tuple[Any, str]:
     """Log in, and return the file system and the storage's path in it.
 
     Raises:
@@ -45,25 +52,26 @@ def open_sftp(
     names, port = f"{url['host']}{login.get('username')}", str(login.get("port") or 22)
     if not names.isprintable() or not port.isdecimal() or int(port) > 0xFFFF:
         raise StorageError("the host, user name or port of the SFTP server is invalid: correct it")
-    fs = _FileSystem(url["host"], **login)
+    if not (policy := _POLICIES.get(login.get("host_key_policy") or "auto_add")):
+        raise StorageError(f"the option host_key_policy must be one of {', '.join(_POLICIES)}")
     login = {name: login[name] for name in login.keys() - {"skip_instance_cache", "temppath"}}
     with contextlib.ExitStack() as on_failure:
         advice = ""
         try:
-            fs.ftp = ssh_program.log_in(location, fs.host, login, login_s)
-            fs.client = on_failure.enter_context(fs.ftp)
+            ftp = ssh_program.log_in(location, url["host"], login, login_s)
+            client = on_failure.enter_context(ftp)
         except NotWithSshError as why:
             advice = f"needs OpenSSH's program ssh, {why}"
         if advice:  # outside of `except`, so that it is not taken for the cause of a later error
             # OpenSSH drops new connections while ten wait for their login, so ours is closed.
-            fs.client = on_failure.enter_context(paramiko.SSHClient())
-            policy = getattr(fs, "host_key_policy", None)  # older versions of fsspec have none
-            fs.client.set_missing_host_key_policy(policy or paramiko.AutoAddPolicy)
-            fs.ftp = Login(location, fs.host, fs.ssh_kwargs, advice).open(fs.client)
-        fs.ftp.get_channel().settimeout(call_s)  # for each piece of 32 KiB
-        root = _from_home(fs.ftp, url["path"])
+            client = on_failure.enter_context(paramiko.SSHClient())
+            client.set_missing_host_key_policy(policy)
+            login.pop("host_key_policy", None)
+            ftp = Login(location, url["host"], login, advice).open(client)
+        ftp.get_channel().settimeout(call_s)  # for each piece of 32 KiB
+        root = _from_home(ftp, url["path"])
         on_failure.pop_all()
-    return fs, root
+    return _FileSystem(ftp, client), root
 
 
 def _key_files(location: StorageUrl, options: dict[str, Any]) -> list[str]:
@@ -80,10 +88,55 @@ def _key_files(location: StorageUrl, options: dict[str, Any]) -> list[str]:
     return [each.removesuffix("-cert.pub").removesuffix(".pub") for each in files]
 
 
-class _FileSystem(SFTPFileSystem):  # type: ignore[misc] # fsspec has no types
-    def _connect(self) -> None:
-        """Leave the login to `open_sftp`."""
-        self.dircache.use_listings_cache = False
+def _describe(path: str, attributes: SFTPAttributes) -> dict[str, object]:
+    kinds = {stat.S_IFDIR: "directory", stat.S_IFLNK: "link"}
+    kind = kinds.get(stat.S_IFMT(attributes.st_mode), "file")
+    return {"name": path, "size": attributes.st_size, "type": kind}
+
+
+def _entry(folder: str, attributes: SFTPAttributes) -> dict[str, object]:
+    return _describe(f"{folder.rstrip('/')}/{attributes.filename}", attributes)
+
+
+class _FileSystem:
+    """The calls of an fsspec file system that `RemoteStore` makes, on a connection of our own.
+
+    fsspec's class for SFTP insists on doing the login itself.
+    """
+
+    async_impl = False
+
+    def __init__(self, ftp: paramiko.SFTPClient, client: object) -> None:
+        self.ftp, self.client, self.rmdir = ftp, client, ftp.rmdir
+
+    def invalidate_cache(self) -> None:
+        """Nothing is cached."""
+
+    def info(self, path: str) -> dict[str, object]:
+        return _describe(path, self.ftp.stat(path))
+
+    def ls(self, path: str, **_: object) -> list[dict[str, object]]:
+        return [_entry(path, each) for each in self.ftp.listdir_iter(path)]
+
+    def open(self, path: str, mode: str, block_size: int = -1) -> paramiko.SFTPFile:
+        return self.ftp.open(path, mode, bufsize=block_size)
+
+    def pipe_file(self, path: str, data: bytes) -> None:
+        with self.open(path, "wb") as file:
+            file.write(data)
+
+    def mkdir(self, path: str, **_: object) -> None:
+        if self._kind(path) is None:
+            self.ftp.mkdir(path)
+
+    def rm_file(self, path: str) -> None:
+        (self.ftp.rmdir if self._kind(path) == "directory" else self.ftp.remove)(path)
+
+    def _kind(self, path: str) -> object:
+        try:
+            return self.info(path)["type"]
+        except OSError:  # the request that follows reports the cause
+            return None
 
     def list_folders(self, paths: list[str]) -> dict[str, list[dict[str, object]]]:
         """List folders in the round trips that one of them takes; omit those that fail."""
@@ -101,7 +154,7 @@ class _FileSystem(SFTPFileSystem):  # type: ignore[misc] # fsspec has no types
                 for _ in range(msg.get_int()):
                     entry = SFTPAttributes._from_msg(msg, msg.get_text(), msg.get_text())  # noqa: SLF001
                     if entry.filename not in {".", ".."}:
-                        found[path].append(self._decode_stat(entry, path))
+                        found[path].append(_entry(path, entry))
         self._ask(sftp.CMD_CLOSE, handles)
         return found
 

@@ -1,5 +1,5 @@
 from asyncio import AbstractEventLoop
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, BinaryIO
 
 class _Listings:
@@ -9,7 +9,6 @@ class AbstractFileSystem:
     async_impl: bool
     dircache: _Listings
     client: Any  # webdav4's, or paramiko's
-    ftp: Any  # paramiko's
     retries: int  # s3fs's
     def __init__(self, *args: object, **options: object) -> None: ...
     def list_folders(self, paths: list[str]) -> dict[str, list[dict[str, object]]]: ...  # only SFTP
@@ -31,4 +30,4 @@ class AbstractFileSystem:
     def invalidate_cache(self, path: str | None = ...) -> None: ...
     loop: AbstractEventLoop  # of those with async_impl
     call_s3: Callable[..., dict[str, Any]]  # s3fs's
-    _call_s3: Callable[..., Awaitable[dict[str, Any]]]
+    s3: Any  # s3fs's client

@@ -20,7 +20,7 @@ import pytest
 
 from quorumvault.backup.errors import StorageDenied, StorageError, StorageUnreachable
 from quorumvault.local.workers import has_ended
-from quorumvault.storage import connect, sftp, ssh_host_keys, ssh_program
+from quorumvault.storage import connect, ssh_host_keys, ssh_program
 from quorumvault.storage.client import Storage
 from tests.support.abilities import needs_root
 from tests.support.backup import ssh_user
@@ -65,11 +65,12 @@ def test_a_setting_that_ssh_does_not_know_is_left_to_the_built_in_login(user):
     assert re.search(r"RevokedHostKeys .*/\.ssh/config:? line 3\b", user.refusal())
 
 
-def test_a_login_works_with_an_fsspec_that_has_no_policy_for_host_keys(user, monkeypatch):
-    """Version 2025.9, which `pyproject.toml` allows, does not set that attribute."""
-    monkeypatch.setattr(sftp._FileSystem, "_connect", lambda fs: vars(fs).pop("host_key_policy", 0))
+def test_the_option_for_a_host_key_policy_is_followed(user):
     user.prepare("add user")
-    assert not user.refusal()
+    assert "must be one of auto_add, warning" in user.refusal(host_key_policy="rejekt")
+    with pytest.raises(StorageError, match="not found in known_hosts"):
+        user.connect(host_key_policy="reject")
+    assert not user.refusal(host_key_policy="auto_add")
 
 
 LEAVES_ITS_STORAGE_OPEN = """
