@@ -264,7 +264,7 @@ def authority(
         Path | None,
         typer.Option(
             help="The CA's private key. The new key is written to the same folder.",
-            show_default="DIR/offline/ca.key",
+            show_default="offline/ca.key in DIR",
             dir_okay=False,
         ),
     ] = None,

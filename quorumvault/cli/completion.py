@@ -27,19 +27,20 @@ class Shell(StrEnum):
     FISH = "fish"
 
 
-def completion(shell: Annotated[Shell, typer.Argument(help="The shell.")]) -> None:
+def completion(
+    ctx: typer.Context, shell: Annotated[Shell, typer.Argument(help="The shell.")]
+) -> None:
     """Print a shell's completion script; to try it: eval "$(quorumvault completion bash)"."""
-    from typer._completion_shared import get_completion_script
+    from typer.completion import show_callback
 
-    typer.echo(get_completion_script(prog_name=PROGRAM, complete_var=VARIABLE, shell=shell.value))
+    show_callback(ctx, ctx.command.params[0], shell.value)
 
 
 def enable() -> None:
     """Let typer answer when the completion script started this program."""
     if VARIABLE in os.environ:
-        from typer._completion_classes import completion_init
-
-        completion_init()
+        # Typer learns the shells when it builds an app with its own options for completion.
+        typer.main.get_command(typer.Typer(callback=lambda: None))
 
 
 def node_ids(ctx: typer.Context, incomplete: str) -> list[str]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperGroup
 
 from quorumvault.cli.examples import EXAMPLES
 
@@ -54,36 +56,18 @@ def command_hint(group: str, word: str) -> str | None:
     return f"Did you mean {' or '.join(map(repr, meant))}?" if meant else None
 
 
-def hint_at_commands(group: TyperGroup, words: str) -> None:
-    """Make a group answer an unknown command with its hint, if there is one."""
-    resolve = group.resolve_command
-
-    def resolve_command(ctx: Any, args: list[str]) -> Any:
-        unknown = not ctx.resilient_parsing and args[0] not in group.commands
-        if unknown and (hint := command_hint(words, args[0])):
-            ctx.fail(f"No such command {args[0]!r}. {hint}")
-        return resolve(ctx, args)
-
-    group.resolve_command = resolve_command  # type: ignore[method-assign]
-
-
-def hint_at_json(command: TyperCommand | TyperGroup) -> None:
-    """Make a command answer --json and --format with the option that selects JSON."""
-    if isinstance(command, TyperGroup):
-        hint = "For JSON, put '--output json' after the whole command."
-    elif any("-o" in each.opts for each in command.params):
-        hint = "For JSON, use '--output json'."
-    else:
-        hint = "This command has only one output format."
-    parse = command.parse_args
-
-    def parse_args(ctx: Any, args: list[str]) -> list[str]:
-        try:
-            return parse(ctx, args)
-        except typer.TyperException as error:
-            option = getattr(error, "option_name", None)
-            if option in _FORMAT_OPTIONS:
-                ctx.fail(f"No such option: {option}. {hint}")
+@contextmanager
+def hinting_at_json(ctx: typer.Context) -> Iterator[None]:
+    """Answer --json and --format with the option that selects JSON."""
+    try:
+        yield
+    except typer.TyperException as error:
+        if (option := getattr(error, "option_name", None)) not in _FORMAT_OPTIONS:
             raise
-
-    command.parse_args = parse_args  # type: ignore[method-assign]
+        if isinstance(ctx.command, TyperGroup):
+            hint = "For JSON, put '--output json' after the whole command."
+        elif any("-o" in each.opts for each in ctx.command.params):
+            hint = "For JSON, use '--output json'."
+        else:
+            hint = "This command has only one output format."
+        ctx.fail(f"No such option: {option}. {hint}")

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Callable
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import typer
-
-if TYPE_CHECKING:
-    from typer.core import TyperArgument, TyperCommand, TyperOption
 
 _SECRET_FLAGS: Final = {"--password": "--password-file", "--key": "--digits-file"}
 """Flags that look as if they took a secret, each with the option that reads it from a file."""
@@ -26,38 +24,34 @@ _STORAGE_URLS: Final = frozenset({"--storage", "--from", "url"})
 """Their commands refuse a password themselves, and name the storage option for it."""
 
 
-def hide_unexpected_words(command: TyperCommand) -> None:
-    """Make the parser report the words that it cannot place without repeating them."""
-    if command.context_settings.get("allow_extra_args"):
-        return  # Such a command ignores all words, and only explains what to use instead.
-    parse = command.parse_args
-    command.allow_extra_args = True  # they are refused below
+def parse_hiding_words(
+    ctx: typer.Context, args: list[str], parse: Callable[[typer.Context, list[str]], list[str]]
+) -> list[str]:
+    """Call `parse`, and report the words that it cannot place without repeating them."""
+    command = ctx.command
+    # A command with this setting ignores all words, and only explains what to use instead.
+    if ctx.resilient_parsing or command.context_settings.get("allow_extra_args"):
+        return parse(ctx, args)
     flags = {each.opts[0] for each in command.params if getattr(each, "is_flag", False)}
-
-    def parse_args(ctx: Any, args: list[str]) -> list[str]:
-        pairs = [each for each in pairwise(args) if each[0] in flags & _SECRET_FLAGS.keys()]
-        after_flag = {word: _takes_no_value(flag) for flag, word in pairs}
-        if ctx.resilient_parsing:
-            return parse(ctx, args)
-        if any(_PRIVATE_KEY.match(word) for word in args):
-            ctx.fail(f"An argument is wrong: {_GIVE_FILE}.")  # it would count as an option
-        known = {name for each in command.get_params(ctx) for name in each.opts}
-        for word, advice in after_flag.items():
-            name = word.partition("=")[0] if word.startswith("--") else word[:2]
-            if word.startswith("-") and name not in {*known, "-", "--"}:
-                ctx.fail(f"Got an unknown option. {advice}")
-        if extra := parse(ctx, args):
-            count = f"{len(extra)} unexpected argument{'s' * (len(extra) > 1)}"
-            advice = next(
-                (after_flag[word] for word in after_flag if not word.startswith("-")),
-                "Put a value with spaces in quotes, and a secret in a file.",
-            )
-            ctx.fail(f"Got {count}, not shown in case of a secret. {advice}")
-        for flag, word in pairs:
-            _refuse_as_argument(command, ctx, flag, word)
-        return []
-
-    command.parse_args = parse_args  # type: ignore[method-assign]
+    pairs = [each for each in pairwise(args) if each[0] in flags & _SECRET_FLAGS.keys()]
+    after_flag = {word: _takes_no_value(flag) for flag, word in pairs}
+    if any(_PRIVATE_KEY.match(word) for word in args):
+        ctx.fail(f"An argument is wrong: {_GIVE_FILE}.")  # it would count as an option
+    known = {name for each in command.get_params(ctx) for name in each.opts}
+    for word, advice in after_flag.items():
+        name = word.partition("=")[0] if word.startswith("--") else word[:2]
+        if word.startswith("-") and name not in {*known, "-", "--"}:
+            ctx.fail(f"Got an unknown option. {advice}")
+    if extra := parse(ctx, args):
+        count = f"{len(extra)} unexpected argument{'s' * (len(extra) > 1)}"
+        advice = next(
+            (after_flag[word] for word in after_flag if not word.startswith("-")),
+            "Put a value with spaces in quotes, and a secret in a file.",
+        )
+        ctx.fail(f"Got {count}, not shown in case of a secret. {advice}")
+    for flag, word in pairs:
+        _refuse_as_argument(ctx, flag, word)
+    return []
 
 
 def _takes_no_value(flag: str) -> str:
@@ -67,9 +61,9 @@ def _takes_no_value(flag: str) -> str:
     )
 
 
-def _refuse_as_argument(command: TyperCommand, ctx: typer.Context, flag: str, word: str) -> None:
+def _refuse_as_argument(ctx: typer.Context, flag: str, word: str) -> None:
     """Refuse the word after a flag if it has become an argument, and may be the secret."""
-    values = {each.opts[0]: ctx.params.get(each.name or "") for each in command.params}
+    values = {each.opts[0]: ctx.params.get(each.name or "") for each in ctx.command.params}
     arguments = (str(value) for name, value in values.items() if not name.startswith("-"))
     is_argument = not {word, str(Path(word))}.isdisjoint(arguments)
     is_path = os.path.lexists(word.partition("/")[0] or "/")
@@ -77,19 +71,11 @@ def _refuse_as_argument(command: TyperCommand, ctx: typer.Context, flag: str, wo
         ctx.fail(f"{_takes_no_value(flag)} If the word after it is a new folder, write ./NAME.")
 
 
-def refuse_evident_secrets(parameter: TyperArgument | TyperOption) -> None:
-    """Make a parameter refuse a private key or a URL with a password, before anything quotes it."""
-    process = parameter.process_value
-
-    def process_value(ctx: Any, value: Any) -> Any:
-        for text in map(str, value if isinstance(value, list | tuple) else [value]):
-            if _PRIVATE_KEY.search(text):
-                problem = _GIVE_FILE
-            elif _URL_WITH_PASSWORD.match(text) and parameter.opts[0] not in _STORAGE_URLS:
-                problem = "the URL has a password, which other users can read; remove it"
-            else:
-                continue
+def refuse_evident_secrets(ctx: typer.Context, parameter: Any, value: object) -> None:
+    """Refuse a private key or a URL with a password, before anything quotes it."""
+    for text in map(str, value if isinstance(value, list | tuple) else [value]):
+        if _PRIVATE_KEY.search(text):
+            raise typer.BadParameter(_GIVE_FILE, ctx, parameter)
+        if _URL_WITH_PASSWORD.match(text) and parameter.opts[0] not in _STORAGE_URLS:
+            problem = "the URL has a password, which other users can read; remove it"
             raise typer.BadParameter(problem, ctx, parameter)
-        return process(ctx, value)
-
-    parameter.process_value = process_value  # type: ignore[method-assign]

@@ -11,8 +11,8 @@ import typer
 from typer.core import TyperArgument, TyperCommand, TyperGroup, TyperOption
 
 from quorumvault.cli.examples import EXAMPLES
-from quorumvault.cli.hints import hint_at_commands, hint_at_json
-from quorumvault.cli.misplaced_secrets import hide_unexpected_words, refuse_evident_secrets
+from quorumvault.cli.hints import command_hint, hinting_at_json
+from quorumvault.cli.misplaced_secrets import parse_hiding_words, refuse_evident_secrets
 
 HELP_OPTIONS: Final = ["-h", "--help"]
 FOR_PEOPLE: Final = ("table", "text")
@@ -23,47 +23,62 @@ _UNBROKEN: Final = re.compile(rf"-\S+ (?!-){_WORD}|{_WORD}")
 """A part of an example that stays on one line: an option with its value, or a word of the shell."""
 
 
-def present(command: TyperCommand | TyperGroup, words: str) -> None:
+class Command(TyperCommand):
+    """A command whose help ends with examples, and whose errors repeat no secret."""
+
+    words = ""
+    allow_extra_args = True  # `parse_hiding_words` refuses them
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words that follow the command's name."""
+        with hinting_at_json(ctx):
+            return parse_hiding_words(ctx, args, super().parse_args)
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Print the examples after the help. As an epilog, Typer would wrap them like prose."""
+        super().format_help(ctx, formatter)
+        if examples := EXAMPLES.get(self.words):
+            width = shutil.get_terminal_size().columns
+            formatter.write(f"\n Example{'s' * (len(examples) > 1)}:\n\n")
+            formatter.write("".join(f"{_for_pasting(each, width)}\n" for each in examples))
+
+
+class Group(TyperGroup):
+    """A group that answers a word from another program with a hint."""
+
+    words = ""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words up to the command's name."""
+        with hinting_at_json(ctx):
+            return super().parse_args(ctx, args)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Find the command that the first word names."""
+        unknown = not ctx.resilient_parsing and args[0] not in self.commands
+        if unknown and (hint := command_hint(self.words, args[0])):
+            ctx.fail(f"No such command {args[0]!r}. {hint}")
+        return super().resolve_command(ctx, args)
+
+
+def present(command: Command | Group, words: str) -> None:
     """Apply the rules to a command, which is called by these words."""
+    command.words = words
     tidy_help(command)
-    if words in EXAMPLES:
-        _end_with_examples(command, EXAMPLES[words])
-    if isinstance(command, TyperCommand):
-        hide_unexpected_words(command)
-    else:
-        hint_at_commands(command, words)
-    hint_at_json(command)
     for each in command.params:
-        if isinstance(each, TyperArgument | TyperOption):
-            refuse_evident_secrets(each)
-        if isinstance(each, TyperOption) and "-o" in each.opts:
-            _accept_both(each)
+        _check_first(each)
 
 
 def tidy_help(command: Any) -> None:
-    """Let the help of a command or group fit the terminal, and keep Python's notation out of it."""
+    """Let the help of a command or group fit the terminal, and name the values that it takes."""
     # Typer keeps the line ends of a docstring, which do not fit the terminal's width.
     paragraphs = inspect.cleandoc(command.help or "").split("\n\n")
     command.help = "\n\n".join(" ".join(each.split()) for each in paragraphs)
     context = typer.Context(command, help_option_names=HELP_OPTIONS)
     for each in command.get_params(context):
-        _name_value(each, context)
-        _word_range_and_default(each)
-        if isinstance(each, TyperArgument):
-            _name_argument(each)
-
-
-def _end_with_examples(command: TyperCommand | TyperGroup, examples: tuple[str, ...]) -> None:
-    """Print the examples after the help. As an epilog, Typer would wrap them like prose."""
-    describe = command.format_help
-
-    def format_help(ctx: Any, formatter: Any) -> None:
-        describe(ctx, formatter)
-        width = shutil.get_terminal_size().columns
-        formatter.write(f"\n Example{'s' * (len(examples) > 1)}:\n\n")
-        formatter.write("".join(f"{_for_pasting(each, width)}\n" for each in examples))
-
-    command.format_help = format_help  # type: ignore[method-assign]
+        if each.metavar is None:
+            is_argument = isinstance(each, TyperArgument)
+            each.metavar = each.name.upper() if is_argument else _value_name(each, context)
 
 
 def _for_pasting(example: str, width: int) -> str:
@@ -76,38 +91,20 @@ def _for_pasting(example: str, width: int) -> str:
     return " \\\n".join(lines)
 
 
-def _name_argument(argument: TyperArgument) -> None:
-    """Show TARGET, as the help's sentences do, instead of `{target}`."""
-    name = argument.metavar = argument.metavar or argument.display_name_raw.upper()
-    usage = (name if argument.required else f"[{name}]") + "..." * (argument.nargs != 1)
-    argument.get_usage_pieces = lambda ctx: [usage]  # type: ignore[method-assign] # noqa: ARG005
-
-
-def _word_range_and_default(parameter: TyperArgument | TyperOption) -> None:
-    """Show `1 to 256` instead of `1<=x<=256`, and a described default without parentheses."""
-    low, high, default = parameter.min, parameter.max, parameter.show_default
-    if low is not None:
-        span = f"from {low:.10g}" if high is None else f"{low:.10g} to {high:.10g}"
-        # Typer 0.29 calls the first of these methods, and 0.36 the second.
-        vars(parameter).update(
-            _get_number_range_help_str=lambda: span, _get_constraint_help=lambda: [span]
-        )
-    if isinstance(default, str):
-        parameter._get_default_string = lambda **_: default  # type: ignore[method-assign] # noqa: SLF001
-
-
-def _name_value(parameter: TyperArgument | TyperOption, context: typer.Context) -> None:
-    """Show PATH instead of a Python type such as `<list[Path]>`, and nothing for a flag."""
-    label = parameter.display_type(context).strip("<>").removeprefix("list[").removesuffix("]")
+def _value_name(option: TyperOption, context: typer.Context) -> str:
+    """PATH instead of a Python type such as `<list[Path]>`, and nothing for a flag."""
+    label = option.display_type(context).strip("<>").removeprefix("list[").removesuffix("]")
     label = label.removesuffix(" range")
-    name = label if "|" in label else _VALUE_NAMES.get(label, label.upper())
-    parameter.display_type = lambda ctx: name  # type: ignore[method-assign] # noqa: ARG005
+    return label if "|" in label else _VALUE_NAMES.get(label, label.upper())
 
 
-def _accept_both(option: TyperOption) -> None:
-    process = option.process_value
+def _check_first(parameter: Any) -> None:
+    """Look at each value before Typer converts it. A callback would run after its error."""
+    process = parameter.process_value
 
     def process_value(ctx: Any, value: Any) -> Any:
-        return process(ctx, option.default if value in FOR_PEOPLE else value)
+        refuse_evident_secrets(ctx, parameter, value)
+        is_default = "-o" in parameter.opts and value in FOR_PEOPLE
+        return process(ctx, parameter.default if is_default else value)
 
-    option.process_value = process_value  # type: ignore[method-assign]
+    parameter.process_value = process_value

@@ -3,32 +3,34 @@
 from __future__ import annotations
 
 import copy
-import re
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
 from functools import cache
 from importlib import import_module
-from importlib.util import find_spec
 from itertools import takewhile
-from typing import TYPE_CHECKING, Annotated, Any, Final, TypeAlias, cast
+from typing import Annotated, Any, Final, TypeAlias, cast
 
 import typer
 import typer.main
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand
 from typer.models import CommandInfo
 
 from quorumvault._constants import VERSION
 from quorumvault.cli import collector, completion, pasting
 from quorumvault.cli.exits import EXIT_CODES, Failure, failing
-from quorumvault.cli.presentation import HELP_OPTIONS, present
+from quorumvault.cli.presentation import HELP_OPTIONS, Command, Group, present
 from quorumvault_engines.version import commit, describe
 
-if TYPE_CHECKING:
-    from importlib.abc import InspectLoader
-
-COMMANDS: Final = ("demo", "bench", "doctor", "probe", "events", "conformance", "completion")
-"""Each is a function in the module of the same name; its docstring is its help."""
+COMMANDS: Final = {
+    "demo": "Start a vault of five nodes on this machine, and show it at work.",
+    "bench": "Measure the logins per second of a running vault, and print the median as JSON.",
+    "doctor": "Check a node's machine or a running vault, and say how to fix each problem.",
+    "probe": "Test every node as a client would: register, guess wrong, guess right and delete.",
+    "events": "Show the events of the nodes, sorted by time.",
+    "conformance": "Test a client in any language against an honest and a dishonest vault.",
+    "completion": completion.completion.__doc__,
+}
+"""Each is a function in the module of the same name; the text begins its docstring."""
 GROUPS: Final = {
     "cluster": "Create, inspect, upgrade, back up and restore a vault.",
     "site": "Write the machines' files, and install or update a machine.",
@@ -68,7 +70,7 @@ PANELS: Final = {
 _PANEL_OF: Final = {name: title for title, names in PANELS.items() for name in names}
 
 
-_Command: TypeAlias = TyperCommand | TyperGroup
+_Command: TypeAlias = Command | Group
 
 
 class _Commands(Mapping[str, _Command]):
@@ -91,17 +93,15 @@ class _Commands(Mapping[str, _Command]):
 
 def _load(name: str) -> _Command:
     """Import a command or group."""
-    module, panel = import_module(f"{__package__}.{name}"), _PANEL_OF[name]
+    module = import_module(f"{__package__}.{name}")
     if name in COMMANDS:
-        return _build(
-            CommandInfo(name, callback=getattr(module, name), rich_help_panel=panel), name
-        )
+        return _build(CommandInfo(name, callback=getattr(module, name)), name)
     # Typer would build all commands of the group, which takes some milliseconds for each.
     empty = copy.copy(module.app)
     empty.registered_commands = []
     alone = typer.Typer(add_completion=False)
-    alone.add_typer(empty, name=name, help=GROUPS[name], rich_help_panel=panel)
-    group = _group(_group(typer.main.get_command(alone)).commands[name])
+    alone.add_typer(empty, name=name, cls=Group, help=GROUPS[name])
+    group = cast("Group", cast("Group", typer.main.get_command(alone)).commands[name])
     found = {
         each.name or typer.main.get_command_name(each.callback.__name__): each
         for each in module.app.registered_commands
@@ -112,33 +112,17 @@ def _load(name: str) -> _Command:
     return group
 
 
-def _summary(name: str) -> str:
-    """The first paragraph of a command's or a group's help.
-
-    A command's docstring is read from its source if that is installed, because an import takes
-    much longer.
-    """
-    if name in GROUPS:
-        return GROUPS[name]
-    spec = find_spec(f"{__package__}.{name}")
-    source = spec and cast("InspectLoader", spec.loader).get_source(spec.name)
-    found = re.search(rf'(?ms)^def {name}\(.*?^    """(.*?)"""', source or "")
-    text = found[1] if found else _load(name).help or ""
-    return " ".join(text.partition("\n\n")[0].split())
-
-
-def _build(info: CommandInfo, words: str) -> TyperCommand:
+def _build(info: CommandInfo, words: str) -> Command:
     """The command that is called by these words."""
+    info.cls = Command
     alone = typer.Typer(add_completion=False)
     alone.registered_commands.append(info)
-    built = typer.main.get_command(alone)
-    if not isinstance(built, TyperCommand):
-        raise TypeError(f"{words!r} is not a command")
+    built = cast("Command", typer.main.get_command(alone))
     present(built, words)
     return built
 
 
-class _Program(TyperGroup):
+class _Program(Group):
     """The group of all commands."""
 
     def __init__(self, **given: Any) -> None:
@@ -149,26 +133,14 @@ class _Program(TyperGroup):
     def list_commands(self, ctx: Any) -> list[str]:  # noqa: ARG002 - typer's signature
         return [*self.commands]
 
-    def format_help(self, ctx: Any, formatter: Any) -> None:
-        with self._only_summaries():
-            super().format_help(ctx, formatter)
+    def get_command(self, ctx: Any, cmd_name: str) -> TyperCommand | None:  # noqa: ARG002
+        """Only a command's summary, so that the help and the completion import no command."""
+        summary, panel = (COMMANDS | GROUPS).get(cmd_name), _PANEL_OF.get(cmd_name)
+        return TyperCommand(cmd_name, help=summary, rich_help_panel=panel) if panel else None
 
-    def shell_complete(self, ctx: Any, incomplete: str) -> list[Any]:
-        with self._only_summaries():
-            return super().shell_complete(ctx, incomplete)
-
-    @contextmanager
-    def _only_summaries(self) -> Iterator[None]:
-        """Let typer list the commands without importing them."""
-        real = self.commands
-        self.commands = {
-            name: TyperCommand(name, help=_summary(name), rich_help_panel=panel)
-            for name, panel in _PANEL_OF.items()
-        }
-        try:
-            yield
-        finally:
-            self.commands = real
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        name, _, rest = super().resolve_command(ctx, args)
+        return name, self.commands.get(name), rest
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if args[:1] == ["help"]:
@@ -218,15 +190,9 @@ app = typer.Typer(
 )
 
 
-def command() -> TyperGroup:
+def command() -> Group:
     """The program as a command group."""
-    return _group(typer.main.get_command(app))
-
-
-def _group(command: object) -> TyperGroup:
-    if not isinstance(command, TyperGroup):
-        raise TypeError(f"{command!r} has no commands")
-    return command
+    return cast("Group", typer.main.get_command(app))
 
 
 def run() -> None:

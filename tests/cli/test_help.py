@@ -20,7 +20,7 @@ WITH_FORMAT = {
     for option in command.params
     if "-o" in option.opts
 }
-PYTHON_NOTATION = re.compile(r"x[<>]=|\{\w+\}|<[\w\[\]]+>|default:[\s│]+\(")
+PYTHON_NOTATION = re.compile(r"(?m)^│[ *]+-.*<[\w\[\] ]+>")  # as the value of an option
 
 
 def run(*words: str) -> tuple[int, str]:

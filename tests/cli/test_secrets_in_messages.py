@@ -182,7 +182,7 @@ def test_a_site_accepts_a_storage_whose_secrets_exist_only_in_the_container(stor
 @pytest.mark.parametrize("words", sorted(COMMANDS.keys() - LONG_RUNNING))
 def test_a_file_with_a_secret_is_not_quoted_where_another_file_belongs(words):
     for each in with_values(words):
-        if each.display_type(None) in {"PATH", "FILE"} or each.opts[0].endswith("-file"):
+        if re.search("(?i)path|file", each.display_type(None)) or each.opts[0].endswith("-file"):
             for name in ("pem", "word"):
                 told(*line(words, each, name))
 

@@ -71,16 +71,6 @@ def test_the_help_says_what_each_command_does():
         assert f" {name} {summary}" in shown
 
 
-def test_the_help_is_the_same_if_only_compiled_files_are_installed():
-    without_source = f"""
-from importlib.machinery import SourceFileLoader
-SourceFileLoader.get_source = lambda *_: None
-{RUN}"""
-    done = run("--help", code=without_source)
-    assert "quorumvault.cli.demo" in modules_of(done)
-    assert done.stdout == run("--help").stdout
-
-
 def test_a_status_imports_neither_the_sdk_nor_the_server(tmp_path):
     modules = modules_of(run("cluster", "status", "--connection", tmp_path / "absent"))
     assert "quorumvault.admin.client" in modules

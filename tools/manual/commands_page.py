@@ -9,7 +9,6 @@ from functools import cache
 from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
-import typer
 from typer.core import TyperArgument, TyperCommand, TyperOption
 
 from quorumvault.cli import GROUPS, PANELS, command
@@ -204,16 +203,15 @@ def _vault() -> dict[str, str]:
 def _items(words: str) -> dict[str, str]:
     """Each argument and option as an item of a list, by its name."""
     each = _commands()[words]
-    context = typer.Context(each)
-    return {one.opts[0]: _item(one, context) for one in each.params if not one.hidden}
+    return {one.opts[0]: _item(one) for one in each.params if not one.hidden}
 
 
-def _item(one: Parameter, context: typer.Context) -> str:
-    value = one.metavar or one.display_type(context)
+def _item(one: Parameter) -> str:
+    value = one.metavar
     if value in ("table|json", "text|json") and one.help == "Output format.":
         return _OUTPUT
     if isinstance(one, TyperArgument):
-        names = [one.metavar or one.name.upper()]
+        names = [value]
     else:
         names = [f"{one.opts[0]} {value}".strip(), *one.opts[1:], *one.secondary_opts]
     facts = _facts(one)
