@@ -28,8 +28,8 @@ class LoadReport(Struct, frozen=True):
     """The calls by their result: `ok`, the vault's error code, `unreachable` if there was no
     connection, or `lost` if there was no answer."""
     longest_gap_s: float
-    """The longest time without service: a shard served nobody, or there was an outage, in which
-    logins failed even if reads worked."""
+    """The longest time without service: a shard served nobody, or three nodes failed reads or
+    logins, even if they were only drained."""
     faults: tuple[FaultReport, ...]
     """The faults in the order in which they took effect, without those that only end another."""
     held_s: float
