@@ -59,7 +59,9 @@ NodeConfig = Annotated[
 ]
 AuthorityKey = Annotated[
     Path | None,
-    typer.Option(help="The CA's private key.", show_default="offline/ca.key in DIR", dir_okay=False),
+    typer.Option(
+        help="The CA's private key.", show_default="offline/ca.key in DIR", dir_okay=False
+    ),
 ]
 TrustClock = Annotated[
     bool,
