@@ -15,12 +15,11 @@ import aiohttp
 import pytest
 
 from chaos import witness
-from chaos.process import replacement
+from chaos.process import replacement, restore
 from cluster.membership.cluster_file import load
 from quorumvault.errors import RollbackDetected
 from quorumvault.local.cluster import ProcessCluster
 from tests.support.waiting import wait_until
-from tools.restore_drill import restore
 from tools.restore_drill.users import Users, key_of, password_of
 
 pytestmark = [pytest.mark.system, pytest.mark.gate]

@@ -19,7 +19,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from chaos.process import replacement
+from chaos.process import replacement, restore
 from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
@@ -46,7 +46,6 @@ from tests.support.system.released_vault import (
     released_vault,
 )
 from tools.bench.builds import CHECKOUT, Build
-from tools.restore_drill import restore
 
 pytestmark = pytest.mark.system
 

@@ -7,10 +7,9 @@ import json
 
 import pytest
 
-from chaos.process import replacement
+from chaos.process import replacement, restore
 from quorumvault.local.cluster import ClusterError, run
 from quorumvault.local.python_process import QUORUMVAULT
-from tools.restore_drill import restore
 from tools.restore_drill.drill import running
 
 pytestmark = pytest.mark.slow

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 import aiohttp
 
 from chaos import witness
+from chaos.process import restore
 from cluster.types import EPOCH_SPAN
 from quorumvault.local.cluster import ProcessCluster, answers
-from tools.restore_drill import restore
 from tools.restore_drill.users import PATIENCE_S, POLL_S, Load, Users, for_all, key_of, password_of
 
 if TYPE_CHECKING:
