@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
 from functools import cache
 from importlib import import_module
 from itertools import takewhile
@@ -133,14 +134,26 @@ class _Program(Group):
     def list_commands(self, ctx: Any) -> list[str]:  # noqa: ARG002 - typer's signature
         return [*self.commands]
 
-    def get_command(self, ctx: Any, cmd_name: str) -> TyperCommand | None:  # noqa: ARG002
-        """Only a command's summary, so that the help and the completion import no command."""
-        summary, panel = (COMMANDS | GROUPS).get(cmd_name), _PANEL_OF.get(cmd_name)
-        return TyperCommand(cmd_name, help=summary, rich_help_panel=panel) if panel else None
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        with self._only_summaries():
+            super().format_help(ctx, formatter)
 
-    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        name, _, rest = super().resolve_command(ctx, args)
-        return name, self.commands.get(name), rest
+    def shell_complete(self, ctx: Any, incomplete: str) -> list[Any]:
+        with self._only_summaries():
+            return super().shell_complete(ctx, incomplete)
+
+    @contextmanager
+    def _only_summaries(self) -> Iterator[None]:
+        """Let typer list the commands without importing them."""
+        real, summaries = self.commands, COMMANDS | GROUPS
+        self.commands = {
+            name: TyperCommand(name, help=summaries[name], rich_help_panel=panel)
+            for name, panel in _PANEL_OF.items()
+        }
+        try:
+            yield
+        finally:
+            self.commands = real
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if args[:1] == ["help"]:
