@@ -221,7 +221,7 @@ class ShardMover:
             if config.epoch and config.node_id in config.founders and not starts:
                 raise BootRefused(
                     f"restore {config.epoch} is not loaded completely: mount the node's disks, and"
-                    " run 'quorumvault-local restore' again"
+                    " repeat 'quorumvault-local restore' or 'quorumvault node restore'"
                 ) from error
             raise
         self._extend_timeout()
