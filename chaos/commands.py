@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from chaos import faults as f
 from chaos import notation
 from chaos.driver import DriverError
-from quorumvault.admin.client import AdminClient
+from quorumvault_admin.client import AdminClient
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final, assert_never
 import msgspec
 
 from chaos.driver import DriverError, FaultRefusedError
+from chaos.local.cluster import ClusterError
 from quorumvault._demo_control import Answer, Request, user_of
-from quorumvault.local.cluster import ClusterError
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:

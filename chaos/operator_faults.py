@@ -15,7 +15,7 @@ from chaos import faults as f
 from chaos.driver import NotDoneError
 from cluster.types import NodeId
 from node.monitoring.verdict import LEADER, Silent
-from quorumvault.admin.client import AdminClient, CallRefused
+from quorumvault_admin.client import AdminClient, CallRefused
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from chaos import sealing
 from chaos.plain_session import PlainSession, RequestFailedError
-from quorumvault._internal import sealing
 from quorumvault.connection import authority_of
 from quorumvault_engines._engines import (
     OpaqueOpenError,

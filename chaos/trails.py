@@ -7,11 +7,11 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from quorumvault.admin.audit.reader import Reader
-from quorumvault.admin.audit.sources import checkpoint, parsed, read_node, read_page
-from quorumvault.admin.audit.verify import Verifier
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.errors import AdminError
+from quorumvault_admin.audit.reader import Reader
+from quorumvault_admin.audit.sources import checkpoint, parsed, read_node, read_page
+from quorumvault_admin.audit.verify import Verifier
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.errors import AdminError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

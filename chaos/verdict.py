@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.checkers import FinalState, NodeState, budget, judge
 from chaos.clients.expectation import verdict as contradictions
 from node.monitoring.verdict import Silent
-from quorumvault.admin.client import AdminClient
+from quorumvault_admin.client import AdminClient
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence

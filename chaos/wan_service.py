@@ -1,7 +1,7 @@
 """The simulated WAN as a process, for nodes in containers.
 
 `python -m chaos.wan_service --profile europe --net 172.30` carries every link between nodes with
-the delays of the profile (`quorumvault.local.wan`). The nodes' `[peers]` point to it. Unlike netem
+the delays of the profile (`chaos.local.wan`). The nodes' `[peers]` point to it. Unlike netem
 this needs no privileges and no kernel module; clients and operators connect to the nodes directly.
 """
 
@@ -16,7 +16,7 @@ import sys
 from itertools import permutations
 from typing import Final
 
-from quorumvault.local.wan import PROFILES, Proxy, Wan, round_trip_ms
+from chaos.local.wan import PROFILES, Proxy, Wan, round_trip_ms
 
 SEATS: Final = range(1, 6)
 PEER_PORT: Final = 7443

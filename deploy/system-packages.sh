@@ -42,7 +42,7 @@ for_the_build() {
 for_the_vault() {
     while read -r module; do
         [ -e "$module" ] && return
-    done <"$(dirname "$0")/../quorumvault/local/softhsm-modules.txt"
+    done <"$(dirname "$0")/../chaos/local/softhsm-modules.txt"
     has apt-get || fail "SoftHSM is not installed: on Fedora, run 'sudo dnf install softhsm', then run this again"
     need softhsm2
 }

@@ -15,7 +15,6 @@ from quorumvault._io.messages import NoAnswer, Request
 from quorumvault._io.single_request import send_single
 from quorumvault._io.state_file import StateFile
 from quorumvault._log import log
-from quorumvault._protocol import sealing
 from quorumvault._protocol.core import password_forms, python_errors
 from quorumvault._protocol.record import was_used
 from quorumvault._protocol.wire import decode_problem
@@ -43,7 +42,6 @@ __all__ = [
     "open_transport",
     "password_bytes",
     "proxy_for",
-    "sealing",
     "send_single",
     "was_used",
 ]

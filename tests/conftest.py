@@ -19,7 +19,7 @@ import pytest
 from hypothesis import HealthCheck, settings, strategies
 from xdist.scheduler import LoadScopeScheduling
 
-from quorumvault.conformance.vault import HonestVault
+from chaos.conformance.vault import HonestVault
 from tests.support import forked_nodes, long_tests
 from tests.support.abilities import TMPFS, memory_folder
 from tests.support.admin import lost_vault

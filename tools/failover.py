@@ -18,11 +18,12 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from chaos.local.cluster import ProcessCluster
 from node.monitoring.verdict import Silent
 from quorumvault import AsyncVault, Unavailable
-from quorumvault.admin.client import AdminClient
 from quorumvault.connection import load
-from quorumvault.local.cluster import ProcessCluster
+from quorumvault_admin.client import AdminClient
+from tools.bench.builds import Build
 
 if TYPE_CHECKING:
     from node.monitoring.status_report import StatusReport
@@ -66,12 +67,14 @@ async def _outage_s(cluster: ProcessCluster, account: str, dead: list[int]) -> f
     raise TimeoutError(f"no answer within {GIVE_UP_S:g} s of losing nodes {dead}")
 
 
-async def measure(wan: str, rounds: int, dead: int) -> dict[str, Any]:
-    """Measure several rounds."""
+async def measure(wan: str, rounds: int, dead: int, build: Build) -> dict[str, Any]:
+    """Measure several rounds, with nodes that run this build."""
     outages = []
     with tempfile.TemporaryDirectory(prefix="quorumvault-failover-") as folder:
         cluster = await ProcessCluster.create(Path(folder), wan=wan, shards=1)
         try:
+            for node in cluster.nodes.values():
+                build.install_on(node)
             await cluster.start()
             client = AdminClient.from_connection(cluster.connection_file)
             for number in range(rounds):
@@ -105,7 +108,7 @@ def main(
     dead: Annotated[int, typer.Option(min=1, max=2, help="How many nodes die at once.")] = 1,
 ) -> None:
     """Measure failover."""
-    sys.stdout.write(json.dumps(asyncio.run(measure(wan, rounds, dead))) + "\n")
+    sys.stdout.write(json.dumps(asyncio.run(measure(wan, rounds, dead, Build()))) + "\n")
 
 
 if __name__ == "__main__":

@@ -23,12 +23,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import jwt
 
+from chaos.local.python_process import spawn_context
 from chaos.plain_phone import PlainPhone, session_for
 from chaos.plain_session import RequestFailedError
 from node.hardening import TLS_BUFFER_BYTES, raise_file_limit
 from quorumvault import connection
 from quorumvault._jwk import private_jwk
-from quorumvault.local.python_process import spawn_context
 from quorumvault.vault import AsyncVault
 
 if TYPE_CHECKING:

@@ -20,9 +20,9 @@ import aiohttp
 import jwt
 import msgspec
 
+from chaos import sealing
 from chaos.clients.expectation import Expectation
 from chaos.history import Event, Op, OperationHistory, Phase, Reply, wrapped_name
-from quorumvault._internal import sealing
 from quorumvault._jwk import private_jwk
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import (

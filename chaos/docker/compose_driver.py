@@ -29,10 +29,10 @@ from chaos.driver import (
     refuse_unless_supported,
     unsupported,
 )
+from chaos.local.cluster import answers
 from cluster.types import NodeId
 from node.monitoring.verdict import Silent
-from quorumvault.admin.client import AdminClient
-from quorumvault.local.cluster import answers
+from quorumvault_admin.client import AdminClient
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.text import shell_word
 

@@ -28,8 +28,8 @@ from chaos.docker.containers import (
 )
 from chaos.driver import DriverError, FaultRefusedError
 from cluster.membership.cluster_file import ClusterFile, load
-from quorumvault.admin.errors import InvalidInputError
-from quorumvault.admin.site.env_file import EnvFile
+from quorumvault_admin.errors import InvalidInputError
+from quorumvault_admin.site.env_file import EnvFile
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
 

@@ -20,7 +20,7 @@ from chaos.drill.vault import RunningVault
 from chaos.drill.verdict import DrillReport, report_of
 from chaos.history import OperationHistory
 from chaos.timeline import QUORUM, timeline_of
-from quorumvault.admin import errors
+from quorumvault_admin import errors
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterable, Iterator

@@ -1,1 +1,1 @@
-"""Injects real faults into a vault of node processes on this machine (`quorumvault.local`)."""
+"""Injects real faults into a vault of node processes on this machine (`chaos.local`)."""

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 from chaos import faults as f
 from chaos.driver import DriverError
+from chaos.local.cluster import ClusterError
 from chaos.process.preparation import to_its_end
 from cluster.fatal import EXIT_FATAL
 from node.monitoring.client_checks import CLIENT_CHECKS
-from quorumvault.local.cluster import ClusterError
 
 if TYPE_CHECKING:
     from chaos.active_faults import Injected

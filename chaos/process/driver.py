@@ -27,6 +27,8 @@ from chaos.driver import (
     unsupported,
 )
 from chaos.faults import Lasts, Need
+from chaos.local.cluster import ClusterError, ProcessCluster
+from chaos.local.stray import StrayProcess
 from chaos.operator_faults import Operator
 from chaos.process import disk_faults, preparation, replacement, slow_lookup, surroundings
 from chaos.process.disk_shim import DiskShimError
@@ -34,8 +36,6 @@ from chaos.process.new_nodes import NewNodes
 from chaos.process.nodes import Nodes
 from chaos.process.preparation import to_its_end
 from node.hardening import end_with_parent
-from quorumvault.local.cluster import ClusterError, ProcessCluster
-from quorumvault.local.stray import StrayProcess
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -10,13 +10,13 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from chaos.driver import DriverError
+from chaos.local.cluster import ClusterError
 from chaos.process import replacement
 from chaos.process.nodes import POLL_S
 from chaos.process.preparation import to_its_end
 from chaos.process.surroundings import set_links
 from node.monitoring.verdict import Silent
-from quorumvault.admin.client import AdminClient
-from quorumvault.local.cluster import ClusterError
+from quorumvault_admin.client import AdminClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable

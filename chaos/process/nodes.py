@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Final
 from chaos import faults as f
 from chaos.active_faults import ActiveFaults
 from chaos.driver import NOT_RESUMED, Death, DriverError, NotDoneError
+from chaos.local.cluster import ClusterError
+from chaos.local.stray import StrayProcess
 from cluster.fatal import EXIT_FATAL
 from node.monitoring.client_checks import CLIENT_CHECKS
-from quorumvault.local.cluster import ClusterError
-from quorumvault.local.stray import StrayProcess
 
 if TYPE_CHECKING:
+    from chaos.local.cluster import Process, ProcessCluster, ProcessNode
     from chaos.process.preparation import Preparation
-    from quorumvault.local.cluster import Process, ProcessCluster, ProcessNode
 
 READY_S: Final = 1.0
 """A node that does not answer within this time is not ready."""

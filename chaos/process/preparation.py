@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from chaos.active_faults import ActiveFaults
-    from quorumvault.local.cluster import ProcessNode
+    from chaos.local.cluster import ProcessNode
 
 LIBRARIES: Final = Need.DISK_LIBRARY | Need.CLOCK_LIBRARY | Need.HSM_LIBRARY | Need.LOOKUP_LIBRARY
 PREPARATIONS: Final = LIBRARIES | Need.SMALL_DISK | Need.LOOP_DISK

@@ -12,13 +12,13 @@ import os
 import shutil
 from typing import TYPE_CHECKING, Final
 
+from chaos.local.cluster import ProcessNode, run, softhsm_module
+from chaos.local.python_process import QUORUMVAULT
 from cluster.membership.cluster_file import load
-from quorumvault.local.cluster import ProcessNode, run, softhsm_module
-from quorumvault.local.python_process import QUORUMVAULT
 
 if TYPE_CHECKING:
+    from chaos.local.cluster import ProcessCluster
     from cluster.membership.cluster_file import ClusterFile
-    from quorumvault.local.cluster import ProcessCluster
 
 DEGRADED: Final = 4
 """Exit code of `member replace` if a node was unavailable and must get the file later."""

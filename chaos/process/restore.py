@@ -15,20 +15,20 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from quorumvault.admin.errors import AdminError
-from quorumvault.admin.restore.vault import RestoreOptions, RestorePlan, prepare_restore
-from quorumvault.admin.vault_backup import KEEP
-from quorumvault.admin.vault_backup.job import BackupJob
-from quorumvault.local.cluster import ClusterError, ProcessNode, run, softhsm_module
-from quorumvault.local.python_process import QUORUMVAULT
+from chaos.local.cluster import ClusterError, ProcessNode, run, softhsm_module
+from chaos.local.python_process import QUORUMVAULT
 from quorumvault.storage.client import Storage
 from quorumvault.storage.errors import BackupError
+from quorumvault_admin.errors import AdminError
+from quorumvault_admin.restore.vault import RestoreOptions, RestorePlan, prepare_restore
+from quorumvault_admin.vault_backup import KEEP
+from quorumvault_admin.vault_backup.job import BackupJob
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Iterable, Iterator
     from pathlib import Path
 
-    from quorumvault.local.cluster import ProcessCluster
+    from chaos.local.cluster import ProcessCluster
 
 
 async def command(*words: object, node: ProcessNode | None = None) -> Any:

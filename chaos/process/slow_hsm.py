@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from chaos.local.cluster import softhsm_module
 from chaos.process.disk_shim import build
 from chaos.process.node_library import Delay
-from quorumvault.local.cluster import softhsm_module
 
 SOURCE: Final = Path(__file__).with_name("slow_softhsm.c")
 """A node syncs and protects a token's files only if its module has "softhsm" in its name."""

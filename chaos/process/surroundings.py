@@ -11,8 +11,8 @@ from chaos.process.clock import ahead_s
 from chaos.process.preparation import HMACS_PER_SHARE
 
 if TYPE_CHECKING:
+    from chaos.local.wan import Wan
     from chaos.process.nodes import Nodes
-    from quorumvault.local.wan import Wan
 
 
 def wan(nodes: Nodes) -> Wan:

@@ -24,16 +24,16 @@ from cluster.vault_backup.document import Author, new_id
 from cluster.vault_backup.ended_list import AGREEING_SEATS, unpack, vote
 from cluster.vault_backup.manifest import read_manifest, write_manifest
 from cluster.vault_backup.shard_file import ShardFile, open_shard, seal_shard
-from quorumvault.admin.errors import AdminError
-from quorumvault.admin.restore.choice import choose
-from quorumvault.admin.restore.history import RestoreHistory
-from quorumvault.admin.restore.lists import Revival
-from quorumvault.admin.restore.reading import contradiction, shard_reader
-from quorumvault.admin.restore.records import RestoreSource
-from quorumvault.admin.restore.restore_set import RestoreSet
-from quorumvault.admin.restore.trust import Trust
-from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.storage.client import Storage
+from quorumvault_admin.errors import AdminError
+from quorumvault_admin.restore.choice import choose
+from quorumvault_admin.restore.history import RestoreHistory
+from quorumvault_admin.restore.lists import Revival
+from quorumvault_admin.restore.reading import contradiction, shard_reader
+from quorumvault_admin.restore.records import RestoreSource
+from quorumvault_admin.restore.restore_set import RestoreSet
+from quorumvault_admin.restore.trust import Trust
+from quorumvault_admin.vault_backup.repository import Repository
 from quorumvault_engines._engines import Pairs
 from quorumvault_engines.identifiers import shard_of
 

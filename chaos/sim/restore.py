@@ -14,7 +14,7 @@ from cluster.raft.boot import BootRefused, boot
 from cluster.state_machine import ledger
 from cluster.state_machine.record import decode_record
 from cluster.types import ShardId
-from quorumvault.admin.restore.founder_store import restored_batches
+from quorumvault_admin.restore.founder_store import restored_batches
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import shard_of
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from chaos.sim.world import World
     from cluster.state_machine.record import Record, Rules
     from cluster.types import RecordId, RegistrationId
-    from quorumvault.admin.restore.records import RestoreSource
+    from quorumvault_admin.restore.records import RestoreSource
 
 
 @dataclass(frozen=True, slots=True)

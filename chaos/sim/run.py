@@ -18,6 +18,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from chaos.checkers import FinalState, NodeState, judge, progress
+from chaos.local.python_process import spawn_context
 from chaos.sim.api import SimApi
 from chaos.sim.backups import BackupService, BackupStorage
 from chaos.sim.clients import Clients
@@ -38,7 +39,6 @@ from chaos.witness import gathered
 from cluster.raft.boot import BootRefused
 from cluster.snapshots import compaction
 from cluster.types import NodeId
-from quorumvault.local.python_process import spawn_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

@@ -17,10 +17,10 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from chaos.conformance.clients import Program
+from chaos.conformance.contract import Result, Task
+from chaos.local.forwarder import forward
 from quorumvault import file_encryption
-from quorumvault.conformance.clients import Program
-from quorumvault.conformance.contract import Result, Task
-from quorumvault.local.forwarder import forward
 from tests.support import ROOT
 
 TASK_TIMEOUT_S = 120

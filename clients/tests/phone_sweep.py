@@ -12,8 +12,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
+from chaos.conformance.wire import Reply
 from clients.tests.steered_phone import TYPO, running
-from quorumvault.conformance.wire import Reply
 
 PHONES = 6
 """Most cases only wait for a deadline, so several run at once."""

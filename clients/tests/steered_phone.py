@@ -23,11 +23,11 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.other_device import OtherDevice
+from chaos.conformance.vault import HonestVault
 from cluster.state_machine.record import state_of
 from cluster.transport.certificates import create_authority
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.other_device import OtherDevice
-from quorumvault.conformance.vault import HonestVault
 from tests.support.waiting import wait_until
 
 PASSWORD = "correct horse"

@@ -73,7 +73,7 @@ def demo_for(origin: str) -> Iterator[str]:
     """Run a demo for the pages of this origin, and yield its address."""
     options = "--origin", origin, "--port", "0", "--shards", "1", "--wan", "none"
     command = "--exec", 'echo "$QUORUMVAULT_DEMO_URL"; exec cat'
-    argv = [sys.executable, "-m", "quorumvault.cli", "demo", *options, *command]
+    argv = [sys.executable, "-m", "quorumvault_cli", "demo", *options, *command]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as demo:
         yield demo.stdout.readline().strip()
     assert demo.returncode == 0

@@ -18,13 +18,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import asdict, replace
 
+from chaos.conformance.contract import Access, Endpoint, Task
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import Call, Reply, parse
 from clients.tests.languages import FileTask, PasskeyTask
 from clients.tests.support import ROOT
 from cluster.transport.certificates import create_authority
-from quorumvault.conformance.contract import Access, Endpoint, Task
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.vault import HonestVault
-from quorumvault.conformance.wire import Call, Reply, parse
 from quorumvault_engines.stream import FIRST_PLAIN_BYTES, SEGMENT_BYTES
 from tests.support.releases import LATEST, folder_name, since
 from tests.support.sdk import released_states

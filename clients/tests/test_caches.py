@@ -7,13 +7,13 @@ import contextlib
 import pytest
 from aiohttp import web
 
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.trial import Scenario, Trial
+from chaos.conformance.vault import HonestVault
 from clients.tests import test_swift
 from clients.tests.languages import Driver
 from clients.tests.typescript_devices import PACKAGE
 from cluster.transport.certificates import create_authority
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.trial import Scenario, Trial
-from quorumvault.conformance.vault import HonestVault
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 

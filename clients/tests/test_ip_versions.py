@@ -17,11 +17,11 @@ import jwt
 import msgspec
 import pytest
 
+from chaos.conformance.contract import Task
+from chaos.conformance.trial import PASSWORD
 from clients.tests.internet import Router
 from clients.tests.languages import KOTLIN, Driver
 from clients.tests.support import ROOT
-from quorumvault.conformance.contract import Task
-from quorumvault.conformance.trial import PASSWORD
 from tests.support.abilities import needs_root
 
 pytestmark = [pytest.mark.gate, needs_root, pytest.mark.timeout(1800)]

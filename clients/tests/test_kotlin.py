@@ -23,7 +23,7 @@ from clients.tests.support import (
     relay,
     tools,
 )
-from quorumvault.admin import app_file
+from quorumvault_admin import app_file
 from tests.support.tcp_proxy import Tunnel
 
 pytestmark = pytest.mark.slow

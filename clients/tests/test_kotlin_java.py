@@ -14,7 +14,7 @@ import pytest
 from clients.tests.languages import JAVA, KOTLIN_BUILD
 from clients.tests.support import ROOT, first_example
 from quorumvault._constants import VERSION
-from quorumvault.admin import app_file
+from quorumvault_admin import app_file
 
 pytestmark = pytest.mark.slow
 

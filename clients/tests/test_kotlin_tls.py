@@ -6,12 +6,12 @@ import ssl
 
 import pytest
 
+from chaos.conformance.listeners import LOOPBACK, Listeners
+from chaos.conformance.trial import Scenario, Trial
+from chaos.conformance.vault import SEATS, HonestVault
 from clients.tests.languages import KOTLIN, Driver
 from clients.tests.test_patched_tls import PINNED, intermediates
 from cluster.transport import certificates
-from quorumvault.conformance.listeners import LOOPBACK, Listeners
-from quorumvault.conformance.trial import Scenario, Trial
-from quorumvault.conformance.vault import SEATS, HonestVault
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]
 

@@ -12,14 +12,14 @@ from urllib.parse import urlsplit
 import pytest
 from aiohttp import web
 
+from chaos.conformance.contract import Endpoint
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.trial import OTHER_PASSWORD, Scenario, Trial
+from chaos.conformance.vault import SEATS, HonestVault
 from clients.tests import test_swift
 from clients.tests.languages import KOTLIN, Driver, Python
 from clients.tests.relays import Relays
 from cluster.transport import certificates
-from quorumvault.conformance.contract import Endpoint
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.trial import OTHER_PASSWORD, Scenario, Trial
-from quorumvault.conformance.vault import SEATS, HonestVault
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]
 

@@ -12,13 +12,13 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
+from chaos.conformance.listeners import LOOPBACK, Listeners
+from chaos.conformance.trial import Scenario, Trial
+from chaos.conformance.vault import SEATS, HonestVault
 from clients.tests.languages import JAVA, KOTLIN_BUILD, Driver
 from clients.tests.support import ROOT
 from cluster.transport import certificates
 from cluster.transport.certificates import Authority
-from quorumvault.conformance.listeners import LOOPBACK, Listeners
-from quorumvault.conformance.trial import Scenario, Trial
-from quorumvault.conformance.vault import SEATS, HonestVault
 from quorumvault_engines.inputs.keys import private_pem
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(1800)]

@@ -18,7 +18,7 @@ import pytest
 from clients.tests import sqlcipher_query
 from clients.tests.languages import KOTLIN
 from clients.tests.support import ROOT
-from quorumvault.admin import app_file
+from quorumvault_admin import app_file
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow

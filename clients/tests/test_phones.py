@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from chaos.conformance.trial import PASSWORD
+from chaos.conformance.vault import CLUSTER, PREVIOUS_CLUSTER, HonestVault
 from clients.tests import languages, test_swift
 from clients.tests.phone_sweep import (
     SLACK_S,
@@ -23,8 +25,6 @@ from clients.tests.phone_sweep import (
     sweep,
 )
 from clients.tests.steered_phone import TOKEN, App, running
-from quorumvault.conformance.trial import PASSWORD
-from quorumvault.conformance.vault import CLUSTER, PREVIOUS_CLUSTER, HonestVault
 from tests.support.sdk import released_states
 
 KOTLIN = App((*languages.KOTLIN[:-1], "tests.SteeredKt"), tls=True)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from chaos.conformance.contract import Endpoint
+from chaos.conformance.listeners import Listeners
 from clients.tests.real_proxies import in_front_of
 from clients.tests.test_between_languages import Relay, User
 from cluster.transport.certificates import create_authority
-from quorumvault.conformance.contract import Endpoint
-from quorumvault.conformance.listeners import Listeners
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # the first test of Swift compiles it
 

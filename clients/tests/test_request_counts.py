@@ -17,8 +17,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorumvault.admin import app_file
-from quorumvault.conformance.contract import Task
+from chaos.conformance.contract import Task
+from quorumvault_admin import app_file
 from tests.support.waiting import wait_until
 from tools.bench.relay import counting_relays
 

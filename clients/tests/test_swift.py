@@ -16,9 +16,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
+from chaos.local.forwarder import forward
 from clients.tests.support import ROOT, check_program, first_example, tools
-from quorumvault.admin import app_file
-from quorumvault.local.forwarder import forward
+from quorumvault_admin import app_file
 
 CAN_PIN = sys.platform == "darwin"
 APP_MANIFEST = """// swift-tools-version: 6.0

@@ -12,7 +12,7 @@ import pytest
 from clients.tests.support import ROOT, first_example
 from clients.tests.typescript_project import PAGE, bundle, install, run, run_tool
 from quorumvault import Vault
-from quorumvault.admin import app_file
+from quorumvault_admin import app_file
 
 pytestmark = pytest.mark.slow
 

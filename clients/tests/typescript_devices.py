@@ -9,12 +9,12 @@ import threading
 import time
 from contextlib import contextmanager
 
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.other_device import OtherDevice
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import Reply
 from clients.tests.support import ROOT
 from cluster.transport.certificates import create_authority
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.other_device import OtherDevice
-from quorumvault.conformance.vault import HonestVault
-from quorumvault.conformance.wire import Reply
 
 PACKAGE = ROOT / "clients/typescript"
 PASSWORD = "correct horse"

@@ -16,7 +16,7 @@ python3 "$deploy/debian/manual.py" "$1/usr/share/doc/quorumvault"
 
 # A virtual environment that works in any folder.
 mkdir -p "$program/bin"
-launcher() { printf 'from quorumvault.cli.%s import run\n\nif __name__ == "__main__":\n    run()\n' "$1"; }
+launcher() { printf 'from quorumvault_cli.%s import run\n\nif __name__ == "__main__":\n    run()\n' "$1"; }
 launcher __main__ >"$program/bin/quorumvault"
 launcher local >"$program/bin/quorumvault-local"
 ln -s "/usr/bin/$2" "$program/bin/python"

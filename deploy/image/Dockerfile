@@ -30,7 +30,8 @@ COPY clients clients
 COPY quorumvault_engines/Cargo.toml quorumvault_engines/
 COPY quorumvault_engines/protocol quorumvault_engines/protocol
 COPY quorumvault_engines/src quorumvault_engines/src
-RUN mkdir cluster hsm node quorumvault chaos && touch README.md quorumvault_engines/__init__.py \
+RUN mkdir cluster hsm node quorumvault quorumvault_admin chaos quorumvault_cli \
+ && touch README.md quorumvault_engines/__init__.py \
  && maturin build --release --locked --compatibility off --out /tmp/crate
 COPY . .
 RUN maturin build --release --locked --compatibility off --out /wheel

@@ -48,7 +48,7 @@ def may_restart(seat: int, problems: Problems) -> bool:
     A node that works, even a drained one, may stop only while all others serve. A broken node may
     also stop while a quorum serves, because a restart may repair it.
 
-    This is the rule of `quorumvault.admin.quorum`, which cannot be imported without an
+    This is the rule of `quorumvault_admin.quorum`, which cannot be imported without an
     installation. Unlike there, a silent node counts as broken, because the stack has no `--force`.
     tests/support/deploy/restart_cases.py has the cases for both.
     """

@@ -2,7 +2,7 @@
 //! is valid, has no pending registration and no extension, and keeps none of its attempts.
 //!
 //! The rule itself is in `cluster/state_machine/restore.py`. This module refuses nothing:
-//! `quorumvault/admin/restore/records.py` judges every other record.
+//! `quorumvault_admin/restore/records.py` judges every other record.
 //! `tests/admin/test_usual_restored.py` compares the two.
 
 use std::num::NonZeroU64;

@@ -8,7 +8,7 @@ import shutil
 import pytest
 
 from cluster.membership.cluster_file import NodeEntry
-from quorumvault.admin.create import create_cluster
+from quorumvault_admin.create import create_cluster
 from tests.support.cluster.link_mesh import free_ports
 
 

@@ -12,13 +12,13 @@ from cluster.membership.cluster_file import NodeEntry
 from cluster.transport import names
 from cluster.transport.listening import listen
 from node.config.schema import Listen
-from quorumvault.admin import address_check
-from quorumvault.admin.doctor import gather_online, ip_versions, judge_online
-from quorumvault.admin.probe.exporter import ProbeMetrics
-from quorumvault.admin.probe.rounds import Probe
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit
 from quorumvault.connection import load
+from quorumvault_admin import address_check
+from quorumvault_admin.doctor import gather_online, ip_versions, judge_online
+from quorumvault_admin.probe.exporter import ProbeMetrics
+from quorumvault_admin.probe.rounds import Probe
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit
 from quorumvault_engines.tls import new_context, trusting
 from tests.support.name_server import name_server
 from tests.support.own_network import own_network

@@ -11,10 +11,10 @@ from cluster.transport.certificates import create_authority
 from node.audit.checkpoints import sign
 from node.audit.database import Database
 from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line
-from quorumvault.admin.audit.commands import record_command
-from quorumvault.admin.errors import InvalidInputError
-from quorumvault.cli import app
-from quorumvault.cli.exits import Failure
+from quorumvault_admin.audit.commands import record_command
+from quorumvault_admin.errors import InvalidInputError
+from quorumvault_cli import app
+from quorumvault_cli.exits import Failure
 from tests.support.cluster.table_cluster import CLUSTER_ID
 from tests.support.node.audited import AUTHORITY, pair_of
 
@@ -196,7 +196,7 @@ def test_a_history_says_that_a_pruned_trail_begins_later(rows):
 
 @pytest.mark.usefixtures("rows")
 def test_the_last_lines_are_the_same_if_others_are_dropped_on_the_way(monkeypatch):
-    monkeypatch.setattr("quorumvault.admin.audit.merge.SPARE_LINES", 1)
+    monkeypatch.setattr("quorumvault_admin.audit.merge.SPARE_LINES", 1)
     events = [event(index, "deleted", str(index)) for index in range(1, 9)]
     shown = history({1: events, 2: events}, "--last 2").stdout
     assert [row[0] for row in shown.splitlines()] == ["7", "8"]

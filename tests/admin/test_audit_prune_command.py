@@ -11,7 +11,7 @@ import pytest
 from node.audit import database
 from node.audit.lines import Line, decode_line
 from node.audit.recorder import WRITE_S
-from quorumvault.admin.audit.sources import PAGE_LINES
+from quorumvault_admin.audit.sources import PAGE_LINES
 from quorumvault_engines.text import timestamp
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.deploy.site_folders import command

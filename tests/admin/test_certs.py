@@ -17,9 +17,9 @@ from typer.testing import CliRunner
 from cluster.membership.cluster_file import NodeEntry
 from cluster.transport import certificates
 from cluster.transport.certificates import NodeIdentity, OperatorIdentity, peer_identity
-from quorumvault.admin.create import create_cluster
-from quorumvault.cli import app
-from quorumvault.cli.exits import Failure
+from quorumvault_admin.create import create_cluster
+from quorumvault_cli import app
+from quorumvault_cli.exits import Failure
 from tests.support.cluster.link_mesh import free_ports
 
 
@@ -158,5 +158,5 @@ def test_an_expired_ca_issues_no_certificates(directory, monkeypatch):
             return later
 
     clock = SimpleNamespace(datetime=Later, UTC=dt.UTC)
-    monkeypatch.setattr("quorumvault.admin.certs.key_pair.dt", clock)
+    monkeypatch.setattr("quorumvault_admin.certs.key_pair.dt", clock)
     run("renew", directory, "--all", said="can issue nothing valid")

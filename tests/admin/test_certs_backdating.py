@@ -13,7 +13,7 @@ from cryptography.x509.verification import PolicyBuilder, Store
 
 from cluster.transport import certificates
 from node.config import tls_files
-from quorumvault.admin.deploy import plan
+from quorumvault_admin.deploy import plan
 
 HOUR, DAY = dt.timedelta(hours=1), dt.timedelta(days=1)
 AUTHORITY = certificates.create_authority("test")

@@ -21,10 +21,10 @@ from cluster.transport.chains import authorities_of
 from cluster.vault_backup.document import Author, Summary, new_id, read_document
 from node.config import tls_files
 from node.monitoring.collectors import certificate_metrics
-from quorumvault.admin.certs import key_pair, sign_command
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.create import issue_for_node
-from quorumvault.cli.vault_access import _default_state
+from quorumvault_admin.certs import key_pair, sign_command
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.create import issue_for_node
+from quorumvault_cli.vault_access import _default_state
 from tests.support.admin.directory_commands import (
     ROTATION_STEPS,
     fail_at,

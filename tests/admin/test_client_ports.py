@@ -6,7 +6,7 @@ import pytest
 
 from node.monitoring.judge import judge
 from node.monitoring.verdict import Silent
-from quorumvault.admin.client_ports import describe
+from quorumvault_admin.client_ports import describe
 from tests.support.node.five_reports import PLACES, cut_off, failing, five, led_by
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.cli import app
 from quorumvault.connection import read
+from quorumvault_cli import app
 from tests.support import forked
 
 pytestmark = pytest.mark.slow

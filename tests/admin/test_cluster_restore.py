@@ -19,13 +19,13 @@ from msgspec.structs import replace
 from cluster.membership import cluster_file
 from cluster.transport import certificates
 from cluster.types import EPOCH_SPAN
-from quorumvault.admin import directory as cluster_directory
-from quorumvault.admin.certs import key_pair
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.create import issue_for_node, write_pair
-from quorumvault.admin.restore import choice
-from quorumvault.admin.restore.restore_set import DAY_S, FIRST_DAY, MAX_EPOCH_BY_CLOCK, next_epoch
-from quorumvault.cli.exits import Failure
+from quorumvault_admin import directory as cluster_directory
+from quorumvault_admin.certs import key_pair
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.create import issue_for_node, write_pair
+from quorumvault_admin.restore import choice
+from quorumvault_admin.restore.restore_set import DAY_S, FIRST_DAY, MAX_EPOCH_BY_CLOCK, next_epoch
+from quorumvault_cli.exits import Failure
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.admin.lost_vault import ADA, cut, flip
 from tests.support.admin.vault_backup_kit import NOON, Writer

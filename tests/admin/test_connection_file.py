@@ -8,10 +8,10 @@ import pytest
 
 from cluster.membership.cluster_file import replaced
 from quorumvault import connection
-from quorumvault.admin import connection_file
-from quorumvault.admin.create import create_cluster
-from quorumvault.admin.directory import save_directory
-from quorumvault.admin.errors import InvalidInputError
+from quorumvault_admin import connection_file
+from quorumvault_admin.create import create_cluster
+from quorumvault_admin.directory import save_directory
+from quorumvault_admin.errors import InvalidInputError
 from tests.support.cluster.table_cluster import place
 
 

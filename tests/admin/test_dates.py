@@ -13,12 +13,12 @@ from typer.testing import CliRunner
 
 from cluster.transport import certificates
 from node.monitoring.verdict import Silent
-from quorumvault.admin import clock
-from quorumvault.admin.certs import key_pair
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.create import create_cluster
-from quorumvault.admin.errors import InvalidInputError
-from quorumvault.cli import app
+from quorumvault_admin import clock
+from quorumvault_admin.certs import key_pair
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.create import create_cluster
+from quorumvault_admin.errors import InvalidInputError
+from quorumvault_cli import app
 from tests.support.admin.directory_commands import file_contents, run, take_rotation_steps
 from tests.support.node.five_reports import changed, five, group
 

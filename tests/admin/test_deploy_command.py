@@ -19,24 +19,24 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import structs
 from typer.testing import CliRunner
 
+from chaos.conformance.wire import problem
 from cluster.transport import certificates
 from node.monitoring.status_report import CheckReport
 from node.monitoring.verdict import Silent
-from quorumvault.admin import quorum
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.create import issue_for_node
-from quorumvault.admin.deploy import inventory, plan, ssh
-from quorumvault.admin.deploy.rollout import Rollout
-from quorumvault.admin.errors import (
+from quorumvault_admin import quorum
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.create import issue_for_node
+from quorumvault_admin.deploy import inventory, plan, ssh
+from quorumvault_admin.deploy.rollout import Rollout
+from quorumvault_admin.errors import (
     ConflictError,
     DegradedError,
     InvalidInputError,
     UnreachableError,
 )
-from quorumvault.admin.site import hand_out, tenant_tables
-from quorumvault.admin.site.debian import HOME, PIN_FILE
-from quorumvault.cli import app
-from quorumvault.conformance.wire import problem
+from quorumvault_admin.site import hand_out, tenant_tables
+from quorumvault_admin.site.debian import HOME, PIN_FILE
+from quorumvault_cli import app
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem
 from tests.support.deploy import restart_cases
@@ -475,7 +475,7 @@ def test_a_rollout_names_the_failed_step_of_the_probe_and_leaves_no_record(rollo
 
 PROBE_NODE_3 = """
 from pathlib import Path
-from quorumvault.admin.deploy import inventory, rollout
+from quorumvault_admin.deploy import inventory, rollout
 rollout.Rollout(inventory.load(Path("inventory.toml")), 0, force=False, report=print)._probe(3)
 """
 

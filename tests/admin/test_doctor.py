@@ -28,9 +28,9 @@ from cluster.transport import certificates
 from hsm.errors import ModuleMissing
 from hsm.module import get_module
 from node.config import node_toml
-from quorumvault.admin.doctor import hsm
-from quorumvault.admin.probe import ISSUER
-from quorumvault.cli import app
+from quorumvault_admin.doctor import hsm
+from quorumvault_admin.probe import ISSUER
+from quorumvault_cli import app
 from tests.support.node import node_folders
 from tests.support.node.node_toml import SOFTHSM
 from tests.support.node.running import running
@@ -391,7 +391,7 @@ def test_a_pkcs11_library_that_ends_its_process_is_reported(copy, tmp_path, does
 @pytest.mark.parametrize(
     ("limit", "words"),
     [
-        ("quorumvault.admin.doctor.hsm.TIMEOUT_S", "did not answer within 1 s"),
+        ("quorumvault_admin.doctor.hsm.TIMEOUT_S", "did not answer within 1 s"),
         ("hsm.pkcs11_thread.HUNG_S", "the PKCS#11 call C_GetFunctionList has not returned"),
     ],
 )

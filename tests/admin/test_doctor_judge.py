@@ -15,8 +15,8 @@ from cluster.storage.disk_space import Space
 from cluster.transport import certificates
 from cluster.transport.certificates import TlsFiles
 from node.config.tls_files import TlsPair
-from quorumvault.admin.doctor import judge
-from quorumvault.admin.doctor.facts import (
+from quorumvault_admin.doctor import judge
+from quorumvault_admin.doctor.facts import (
     ClockFacts,
     DirectoryFacts,
     DiskFacts,
@@ -29,7 +29,7 @@ from quorumvault.admin.doctor.facts import (
     SyncFacts,
     UserFacts,
 )
-from quorumvault.cli.doctor import line
+from quorumvault_cli.doctor import line
 from tests.support.cluster.table_cluster import FOUNDING
 
 NOW = dt.datetime(2026, 11, 28, 10, 30, tzinfo=dt.UTC)

@@ -9,8 +9,8 @@ import pytest
 
 from cluster.storage import layout
 from cluster.storage.format import DATA_FILE
-from quorumvault.admin.doctor import examine, gather
-from quorumvault.admin.doctor.facts import Level, SyncFacts
+from quorumvault_admin.doctor import examine, gather
+from quorumvault_admin.doctor.facts import Level, SyncFacts
 
 MIB = 1 << 20
 

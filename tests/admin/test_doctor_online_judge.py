@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from cluster.transport.tcp import NO_TLS
 from node.monitoring.status_report import CertificateLine, HsmReport, SpaceReport
-from quorumvault.admin.doctor.facts import Finding, Level
-from quorumvault.admin.doctor.gather_online import NodeFacts
-from quorumvault.admin.doctor.judge_online import judge
+from quorumvault_admin.doctor.facts import Finding, Level
+from quorumvault_admin.doctor.gather_online import NodeFacts
+from quorumvault_admin.doctor.judge_online import judge
 from tests.support.node.five_reports import DCS, changed, failing, report, with_groups, with_peers
 
 NOW = dt.datetime(2026, 11, 28, 10, 30, tzinfo=dt.UTC)

@@ -9,7 +9,7 @@ from subprocess import CompletedProcess
 import pytest
 from msgspec.structs import asdict
 
-from quorumvault.admin.doctor import judge, signing_keys
+from quorumvault_admin.doctor import judge, signing_keys
 from quorumvault_engines._engines import ed25519_public_key
 from quorumvault_engines.encoding import b64u_encode
 from stackctl import StackError

@@ -11,10 +11,10 @@ from typer.testing import CliRunner
 
 from cluster.membership.cluster_file import ClusterFile, at_level, encode, load, replaced, save
 from node.config.cluster_updates import RunningClusterFile
-from quorumvault.admin import directory as cluster_directory
-from quorumvault.admin import finalize
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault_admin import directory as cluster_directory
+from quorumvault_admin import finalize
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit, Failure
 from tests.support.admin.admin_servers import CLUSTER, AdminServers, problem
 from tests.support.cluster.table_cluster import FOUNDING, place, restored
 from tests.support.node.five_reports import changed

@@ -17,11 +17,11 @@ from cluster.state_machine.restore import Ending, guesses_after_restore, restore
 from cluster.storage.store import LmdbStore
 from cluster.types import MAX_EPOCH
 from cluster.vault_backup.shard_file import ShardFile
-from quorumvault.admin.restore import records
-from quorumvault.admin.restore.founder_store import check_may_load, load_stores
-from quorumvault.admin.restore.reading import contradiction
-from quorumvault.admin.restore.records import RestoreSource, restored_pieces
-from quorumvault.admin.restore.room import stored_bytes
+from quorumvault_admin.restore import records
+from quorumvault_admin.restore.founder_store import check_may_load, load_stores
+from quorumvault_admin.restore.reading import contradiction
+from quorumvault_admin.restore.records import RestoreSource, restored_pieces
+from quorumvault_admin.restore.room import stored_bytes
 from quorumvault_engines.identifiers import registration_id
 from tests.support.cluster.backed_up import packed, unpacked
 from tests.support.cluster.record_kit import h, run

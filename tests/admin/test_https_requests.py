@@ -21,9 +21,9 @@ import trustme
 
 from cluster.transport import dial
 from node.monitoring.verdict import Silent
-from quorumvault.admin import debug_bundle
-from quorumvault.admin.client import ClusterNode
-from quorumvault.admin.https import HttpResponse, Rejected, get_all, request
+from quorumvault_admin import debug_bundle
+from quorumvault_admin.client import ClusterNode
+from quorumvault_admin.https import HttpResponse, Rejected, get_all, request
 from quorumvault_engines.tls import new_context
 from tests.support.waiting import until
 
@@ -225,7 +225,7 @@ async def test_a_request_works_inside_a_running_event_loop():
 
 
 def test_name_lookups_that_hang_are_named_and_do_not_fail_other_requests(monkeypatch):
-    monkeypatch.setattr("quorumvault.admin.https.LOOKUP_TIMEOUTS", 1)
+    monkeypatch.setattr("quorumvault_admin.https.LOOKUP_TIMEOUTS", 1)
     over, look_up = threading.Event(), socket.getaddrinfo
 
     def hanging(host, *args, **kwargs):

@@ -8,8 +8,8 @@ import pytest
 
 from cluster.membership.cluster_file import replaced
 from node.monitoring.status_report import HsmReport
-from quorumvault.admin.errors import TimedOutError
-from quorumvault.admin.members import plan, replace
+from quorumvault_admin.errors import TimedOutError
+from quorumvault_admin.members import plan, replace
 from tests.support.cluster.table_cluster import FOUNDING, place
 from tests.support.node.five_reports import changed, group, report
 

@@ -7,10 +7,10 @@ import shutil
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.directory import load
-from quorumvault.cli import app, terminal
-from quorumvault.cli.exits import Exit
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.directory import load
+from quorumvault_cli import app, terminal
+from quorumvault_cli.exits import Exit
 from tests.support.admin.directory_commands import file_contents, read_tls_files, run
 from tests.support.node.five_reports import changed, five, group
 

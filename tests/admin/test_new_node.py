@@ -15,12 +15,12 @@ from typer.testing import CliRunner
 from cluster.membership.cluster_file import ClusterFile, load, replaced
 from cluster.transport.certificates import Authority, CertificateError, NodeIdentity, peer_identity
 from node.config import node_toml
-from quorumvault.admin.create import create_cluster
-from quorumvault.admin.directory import save_directory
-from quorumvault.admin.errors import ConflictError
-from quorumvault.admin.members import new_node
-from quorumvault.cli import app
-from quorumvault.cli.exits import Failure
+from quorumvault_admin.create import create_cluster
+from quorumvault_admin.directory import save_directory
+from quorumvault_admin.errors import ConflictError
+from quorumvault_admin.members import new_node
+from quorumvault_cli import app
+from quorumvault_cli.exits import Failure
 from tests.support.cluster.table_cluster import place
 
 if TYPE_CHECKING:

@@ -22,9 +22,9 @@ from hsm.provisioning import with_token
 from node.startup import move
 from node.startup.start import new_hsm, start_hsm
 from node.startup.stores import read_stamps
-from quorumvault.admin.restore import founder_store, next_life, parallel, reading, room
-from quorumvault.admin.restore import node as node_restore
-from quorumvault.cli import terminal
+from quorumvault_admin.restore import founder_store, next_life, parallel, reading, room
+from quorumvault_admin.restore import node as node_restore
+from quorumvault_cli import terminal
 from tests.support import forked
 from tests.support.admin.lost_vault import ADA, BOB, cut, flip
 from tests.support.admin.vault_backup_kit import NOON

@@ -16,10 +16,10 @@ from cluster.storage.store import MIN_MAP_BYTES
 from cluster.vault_backup.ended_list import unpack, vote
 from cluster.workers import WorkerSlot
 from quorumvault import _cores
-from quorumvault.admin.memory import available_memory
-from quorumvault.admin.restore import parallel
-from quorumvault.admin.restore.founder_store import load_stores
-from quorumvault.admin.restore.records import RestoreSource
+from quorumvault_admin.memory import available_memory
+from quorumvault_admin.restore import parallel
+from quorumvault_admin.restore.founder_store import load_stores
+from quorumvault_admin.restore.records import RestoreSource
 from tests.support.cluster.backed_up import packed, some_vault
 from tests.support.cluster.record_kit import h
 from tests.support.cluster.restored_node import RESTORED_CONFIG

@@ -13,15 +13,15 @@ import pytest
 import trustme
 from typer.testing import CliRunner
 
+from chaos.conformance.wire import problem
 from cluster.state_machine.record import Rules
-from quorumvault.admin.probe.exporter import ProbeMetrics
-from quorumvault.admin.probe.rounds import Probe, ProbeResult, ProbeStep, WrongAnswer
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit, Failure
-from quorumvault.cli.probe import output
-from quorumvault.conformance.wire import problem
 from quorumvault.connection import load
 from quorumvault.errors import Denied, Unavailable
+from quorumvault_admin.probe.exporter import ProbeMetrics
+from quorumvault_admin.probe.rounds import Probe, ProbeResult, ProbeStep, WrongAnswer
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.probe import output
 from tests.support.name_server import name_server
 from tests.support.sdk.served_vault import skip_pauses
 from tests.support.waiting import wait_until
@@ -220,7 +220,7 @@ def test_a_connection_file_without_the_tenants_key_is_refused(prober, tmp_path):
 @pytest.mark.slow
 def test_forever_ends_on_ctrl_c_with_a_summary_and_leaves_no_record(prober):
     with subprocess.Popen(
-        [sys.executable, "-m", "quorumvault.cli", "probe", "--forever", "--every", "1"],
+        [sys.executable, "-m", "quorumvault_cli", "probe", "--forever", "--every", "1"],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -377,7 +377,7 @@ def test_the_exporter_prints_a_line_only_when_the_outcome_changes(prober):
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = f"127.0.0.1:{free.getsockname()[1]}"
     with subprocess.Popen(
-        [sys.executable, "-m", "quorumvault.cli", "probe", "--listen", address, "--every", "1"],
+        [sys.executable, "-m", "quorumvault_cli", "probe", "--listen", address, "--every", "1"],
         stdout=subprocess.PIPE,
         text=True,
     ) as running:

@@ -16,14 +16,14 @@ import httpx
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.admin.probe.sign_in import SignIn, SignInStep
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit
-from quorumvault.cli.token_command import TokenCommand, fetch_token
-from quorumvault.conformance.wire import problem
+from chaos.conformance.wire import problem
+from chaos.local.workers import has_ended
 from quorumvault.connection import load
 from quorumvault.errors import Denied
-from quorumvault.local.workers import has_ended
+from quorumvault_admin.probe.sign_in import SignIn, SignInStep
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit
+from quorumvault_cli.token_command import TokenCommand, fetch_token
 from tests.support.sdk.served_vault import skip_pauses
 from tests.support.waiting import wait_until
 
@@ -136,7 +136,7 @@ def test_hanging_commands_delay_no_other_work_and_end_with_the_probe(connection,
     pids = tmp_path / "pids"
     commands = [f"stuck-{n}=echo $$ >>{pids}; exec sleep 600" for n in range(40)]
     commands.append(f"app=echo {connection.token('test')}")
-    argv = [sys.executable, "-m", "quorumvault.cli", "probe", "--listen", address]
+    argv = [sys.executable, "-m", "quorumvault_cli", "probe", "--listen", address]
 
     def has_results():
         with suppress(httpx.TransportError):

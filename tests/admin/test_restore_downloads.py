@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorumvault.admin.restore.reading import shard_reader
 from quorumvault.storage.errors import NotThere, StorageDenied, StorageUnreachable
+from quorumvault_admin.restore.reading import shard_reader
 
 SHARDS = 4
 MANIFEST = SimpleNamespace(summary=SimpleNamespace(shards=[SimpleNamespace(size=1)] * SHARDS))

@@ -25,8 +25,8 @@ from cluster.vault_backup.ended_list import GROWING_ENTRIES
 from hsm import HsmSettings, Pin
 from hsm.probe import open_keys
 from hsm.provisioning import with_token
-from quorumvault.admin.seats import seat_of
-from quorumvault.cli.exits import Failure
+from quorumvault_admin.seats import seat_of
+from quorumvault_cli.exits import Failure
 from tests.support.admin.lost_vault import flip
 from tests.support.admin.vault_backup_kit import NOON
 from tests.support.cluster.record_kit import h
@@ -71,7 +71,7 @@ FIRST_RUNS = ("served", "interrupted", "prepared")
 @pytest.fixture
 def vault(lost, monkeypatch):
     # A seat that was moved to 127.0.0.2 is not asked there, where another test may listen.
-    monkeypatch.setattr("quorumvault.admin.client.AdminClient.statuses", lambda _: {})
+    monkeypatch.setattr("quorumvault_admin.client.AdminClient.statuses", lambda _: {})
     for node, hour, index in ((2, 0, 10), (1, 2, 15)):
         lost.backup(node, hour, index, [h(name) for name, by in REGISTERED.items() if by <= hour])
     early = [(h("moved"), 1, MOVED), (h("moved"), 2, False), (h("deleted"), 2, False)]

@@ -19,11 +19,11 @@ from hsm.errors import WordsWrong
 from hsm.package import open_package
 from node.config import tls_files
 from node.config.files import ConfigError
-from quorumvault.admin.certs import key_pair
-from quorumvault.admin.directory import save_directory
-from quorumvault.admin.members import new_node
-from quorumvault.admin.members.plan import change_of
-from quorumvault.cli.vault_access import _default_state
+from quorumvault_admin.certs import key_pair
+from quorumvault_admin.directory import save_directory
+from quorumvault_admin.members import new_node
+from quorumvault_admin.members.plan import change_of
+from quorumvault_cli.vault_access import _default_state
 from quorumvault_engines.inputs.keys import read_certificates
 from tests.support.admin.directory_commands import (
     ROTATION_STEPS,

@@ -6,9 +6,9 @@ import shutil
 
 import pytest
 
-from quorumvault.admin.members.plan import change_of
-from quorumvault.admin.token_holder import Holder
-from quorumvault.cli.exits import Exit
+from quorumvault_admin.members.plan import change_of
+from quorumvault_admin.token_holder import Holder
+from quorumvault_cli.exits import Exit
 from tests.support.node.node_toml import SOFTHSM
 
 

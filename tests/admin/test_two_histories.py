@@ -11,7 +11,7 @@ from cluster.storage.store import LmdbStore
 from cluster.vault_backup.comparison import compare_shard
 from cluster.vault_backup.document import node_of
 from cluster.vault_backup.shard_file import HEAD_BYTES
-from quorumvault.admin.restore.restore_set import DAY_S
+from quorumvault_admin.restore.restore_set import DAY_S
 from quorumvault_engines.identifiers import shard_of
 from tests.support.admin.lost_vault import ADA, BOB
 from tests.support.admin.vault_backup_kit import KEY

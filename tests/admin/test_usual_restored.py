@@ -13,10 +13,10 @@ from cluster.state_machine.record import ExtendedRecord, Record, encode_record
 from cluster.state_machine.restore import Ending, guesses_after_restore
 from cluster.state_machine.sign_ins import SignIns
 from cluster.workers import WorkerSlot
-from quorumvault.admin.restore import records
-from quorumvault.admin.restore.founder_store import load_stores
-from quorumvault.admin.restore.reading import contradiction
-from quorumvault.admin.restore.records import RestoreSource, restored_pieces
+from quorumvault_admin.restore import records
+from quorumvault_admin.restore.founder_store import load_stores
+from quorumvault_admin.restore.reading import contradiction
+from quorumvault_admin.restore.records import RestoreSource, restored_pieces
 from quorumvault_engines._engines import Pairs, usual_restored
 from tests.support.cluster.backed_up import (
     digest_of_stores,

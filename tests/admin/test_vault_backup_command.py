@@ -32,14 +32,14 @@ from node.vault_backup.ending_dates import EndingDates
 from node.vault_backup.reader import ShardReader
 from node.vault_backup.source import BackupSource
 from node.workers.group import WorkerGroup
-from quorumvault.admin.https import StreamLimits
-from quorumvault.admin.vault_backup import ONCE_VARIABLE, dating, fetch, retention
-from quorumvault.admin.vault_backup.histories import OtherHistoryError
-from quorumvault.admin.vault_backup.job import BackupJob
-from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.backup.errors import StorageDenied
-from quorumvault.cli.exits import Exit
 from quorumvault.storage.client import Storage
+from quorumvault_admin.https import StreamLimits
+from quorumvault_admin.vault_backup import ONCE_VARIABLE, dating, fetch, retention
+from quorumvault_admin.vault_backup.histories import OtherHistoryError
+from quorumvault_admin.vault_backup.job import BackupJob
+from quorumvault_admin.vault_backup.repository import Repository
+from quorumvault_cli.exits import Exit
 from tests.support.admin.admin_servers import CLUSTER, NO_HTTP, AdminServers, problem
 from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer, refusal_of, result_of, run
 
@@ -223,7 +223,7 @@ def test_without_a_quorum_only_a_named_node_gives_a_backup(vault):
 
 
 def test_the_backup_of_a_survivor_removes_others_only_on_request(vault, monkeypatch):
-    monkeypatch.setattr("quorumvault.cli.vault_backup.KEEP", 1)
+    monkeypatch.setattr("quorumvault_cli.vault_backup.KEEP", 1)
     vault.run(result_of)
     vault.world.run(0.2)
     assert vault.run(result_of, "--node", 1)["removed"] == []

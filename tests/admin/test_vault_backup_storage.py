@@ -17,10 +17,10 @@ from cluster.vault_backup.document import BackupDamagedError, new_id
 from cluster.vault_backup.ended_list import agreed_endings, complete_until
 from cluster.vault_backup.manifest import open_manifest, read_manifest
 from cluster.vault_backup.shard_file import ShardFile, open_shard
-from quorumvault.admin.vault_backup.repository import Repository
-from quorumvault.admin.vault_backup.retention import GRACE_S, prune, remove_leftovers
-from quorumvault.cli.exits import Exit
 from quorumvault.storage.client import Storage
+from quorumvault_admin.vault_backup.repository import Repository
+from quorumvault_admin.vault_backup.retention import GRACE_S, prune, remove_leftovers
+from quorumvault_cli.exits import Exit
 from quorumvault_engines.encoding import enc, u32
 from quorumvault_engines.identifiers import shard_of
 from quorumvault_engines.stream import Sealer

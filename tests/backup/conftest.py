@@ -13,10 +13,10 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import backup
 from quorumvault.backup.key import strength, verifier
 from quorumvault.backup.operations import disable
-from quorumvault.conformance.vault import HonestVault
 from quorumvault.storage.client import Storage
 from tests.support.abilities import memory_folder
 from tests.support.backup.backup_shell import Shell

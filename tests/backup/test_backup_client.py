@@ -12,12 +12,12 @@ import pytest
 
 import quorumvault.backup
 import quorumvault.vault
+from chaos.conformance.wire import problem
 from quorumvault import errors as vault_errors
 from quorumvault.backup import AsyncBackup, Backup, MemoryKeyStore, errors
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.similar_keys import _CORRECTIONS
-from quorumvault.conformance.wire import problem
 from tests.support.backup.phones import (
     MESSAGES,
     OTHER_PASSWORD,

@@ -26,7 +26,7 @@ import quorumvault
 source, ahead_s, clock = sys.argv.pop(1), float(sys.argv.pop(1)), time.time
 assert quorumvault.__file__.startswith(source)
 time.time = lambda: clock() + ahead_s
-runpy.run_module("quorumvault.cli", run_name="__main__")
+runpy.run_module(sys.argv.pop(1), run_name="__main__")
 """
 
 
@@ -55,7 +55,8 @@ class Both(BackedUpFolder):
 
     def old(self, *words):
         build = self._build
-        argv = [build.python, "-c", COMMAND, build.source, str(self._ahead_s), "backup", *words]
+        argv = [build.python, "-c", COMMAND, build.source, str(self._ahead_s), build.program[-1]]
+        argv += "backup", *words
         environment = build.environment() | {"XDG_STATE_HOME": str(self.root / "laptop")}
         return json.loads(subprocess.check_output([*argv, "-o", "json"], env=environment))
 

@@ -4,7 +4,7 @@ import pytest
 
 from chaos.bench.load import Accounts, BenchError, Load
 from cluster.membership.cluster_file import NodeEntry
-from quorumvault.admin.create import create_cluster
+from quorumvault_admin.create import create_cluster
 from tools.bench.etcd import Etcd
 from tools.bench.hashicorp import HashiCorpVault
 

@@ -7,10 +7,10 @@ import pytest
 from typer.testing import CliRunner
 
 from chaos import faults as f
-from quorumvault.cli import app
-from quorumvault.cli.chaos import run
-from quorumvault.cli.chaos.files import write_file
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault_cli import app
+from quorumvault_cli.chaos import run
+from quorumvault_cli.chaos.files import write_file
+from quorumvault_cli.exits import Exit, Failure
 
 TWO_DEAD = ("--scenario", "two-dead")
 

@@ -20,8 +20,8 @@ from chaos.docker.compose_driver import NOT_ON_A_STACK
 from chaos.docker.driver import NEVER
 from chaos.driver import unsupported
 from chaos.notation import KINDS, usage
-from quorumvault.cli import app
 from quorumvault.testing import ComposeVault, DemoError, RuleBroken
+from quorumvault_cli import app
 from tests.chaos.test_notation import example
 from tests.support import forked
 from tests.support.deploy.builds import ENVIRONMENT, empty_image

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import aiohttp
 import pytest
 
+from chaos.local.cluster import ProcessCluster
 from chaos.process import slow_lookup
 from chaos.process.clock import SOURCE, WallClock
 from chaos.process.disk import (
@@ -30,8 +31,7 @@ from cluster.ports import Batch
 from cluster.storage.format import StoreDamagedError
 from cluster.storage.store import LmdbStore
 from node.monitoring.verdict import Silent
-from quorumvault.admin.client import AdminClient
-from quorumvault.local.cluster import ProcessCluster
+from quorumvault_admin.client import AdminClient
 from quorumvault_engines.encoding import u64
 from tests.support.cluster.cluster_files import after_replacements
 

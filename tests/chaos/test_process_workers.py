@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorumvault.local.workers import parse_workers, with_workers
+from chaos.local.workers import parse_workers, with_workers
 from quorumvault_engines.inputs import InputError
 
 

@@ -20,7 +20,7 @@ from chaos.driver import NotDoneError, tag, unsupported
 from chaos.notation import KINDS, parse
 from chaos.process import preparation
 from chaos.process.driver import ProcessDriver
-from quorumvault.admin.errors import AdminError
+from quorumvault_admin.errors import AdminError
 from tests.chaos.test_sim_faults import Bench
 from tests.support.deploy.builds import wheel
 from tests.support.deploy.compose_stack import own_stack

@@ -24,7 +24,7 @@ from cluster.types import EPOCH_SPAN
 from node.api import registrations
 from node.api.first_era import EraCheck
 from node.evaluation.messages import VouchedShare, decode_frame
-from quorumvault.admin.restore.records import RestoreSource
+from quorumvault_admin.restore.records import RestoreSource
 from quorumvault_engines._engines import Pairs
 from quorumvault_engines.encoding import b64u_encode
 from tests.support.chaos.stage import Stage

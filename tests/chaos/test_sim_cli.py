@@ -14,8 +14,8 @@ from chaos.sim.plan import from_json
 from cluster.api import Give
 from cluster.raft import share_servers
 from cluster.types import Era, RegistrationId
-from quorumvault.cli import app, chaos
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault_cli import app, chaos
+from quorumvault_cli.exits import Exit, Failure
 
 QUICK = ["--seconds", "4"]
 
@@ -108,7 +108,7 @@ def test_invalid_options_are_refused_in_one_line(args):
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.gate
 def test_an_interrupted_run_reports_its_progress_and_ends_its_child_processes(number):
-    command = [sys.executable, "-m", "quorumvault.cli", "chaos", "sim", "--seeds", "1..", *QUICK]
+    command = [sys.executable, "-m", "quorumvault_cli", "chaos", "sim", "--seeds", "1..", *QUICK]
     with subprocess.Popen([*command, "--jobs", "2"], text=True, stdout=-1, stderr=-1) as running:
         try:
             parent = psutil.Process(running.pid)

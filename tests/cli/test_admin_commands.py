@@ -8,8 +8,8 @@ import threading
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit, Failure
 from tests.support.admin.admin_servers import NO_HTTP, AdminServers, problem
 from tests.support.node.five_reports import changed, led_by
 
@@ -124,7 +124,7 @@ def test_a_hostile_node_does_not_affect_the_status_of_the_others(servers, answer
 
 @pytest.mark.slow
 def test_an_answer_that_never_ends_times_out(servers, monkeypatch):
-    monkeypatch.setattr("quorumvault.admin.client.READ_TIMEOUT_S", 2.0)  # four must answer
+    monkeypatch.setattr("quorumvault_admin.client.READ_TIMEOUT_S", 2.0)  # four must answer
     ended = threading.Event()
 
     def trickle():

@@ -20,11 +20,11 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from typer.testing import CliRunner
 
+from chaos.local.cluster import softhsm_module
 from cluster.transport.certificates import Issued, to_pem
-from quorumvault.admin.doctor import key_exchange
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit
-from quorumvault.local.cluster import softhsm_module
+from quorumvault_admin.doctor import key_exchange
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit
 from quorumvault_engines.tls import trusting
 from tests.support import ROOT
 from tests.support.abilities import skip_unless_mounting_is_allowed
@@ -131,7 +131,7 @@ def test_doctor_names_the_group_that_the_server_chose(curve, name):
 def test_doctor_names_the_hybrid_exchange_where_openssl_has_it():
     pair = Issued(LEAF.cert_chain_pems[0].bytes(), LEAF.private_key_pem.bytes())
     program = (
-        "from quorumvault.admin.doctor.key_exchange import on_this_machine\n"
+        "from quorumvault_admin.doctor.key_exchange import on_this_machine\n"
         "from cluster.transport.certificates import Issued\n"
         f"print(on_this_machine(Issued({pair.cert_pem}, {pair.key_pem}))[0].found)"
     )
@@ -168,8 +168,8 @@ def test_the_set_up_and_the_demo_agree_on_where_softhsm_is(tmp_path, place):
     if place:
         script += f"mkdir {place}; cp {tmp_path / module.name} {place}; "
     setup = with_own_mounts(f"{script} PATH={tmp_path} {ROOT}/deploy/system-packages.sh")
-    find = "from quorumvault.local.cluster import softhsm_module; print(softhsm_module().parent)"
-    command = f"-c '{find}'" if place else "-m quorumvault.cli demo"
+    find = "from chaos.local.cluster import softhsm_module; print(softhsm_module().parent)"
+    command = f"-c '{find}'" if place else "-m quorumvault_cli demo"
     demo = with_own_mounts(f"{script} {sys.executable} {command}")
     if place:
         assert (setup.returncode, demo.stdout) == (0, f"{place}\n")

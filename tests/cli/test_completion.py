@@ -10,11 +10,11 @@ import sys
 
 import pytest
 
-from quorumvault.cli.examples import EXAMPLES
+from quorumvault_cli.examples import EXAMPLES
 from tests.support import ROOT
 from tools.manual import commands_page
 
-PROGRAM = (sys.executable, "-m", "quorumvault.cli")
+PROGRAM = (sys.executable, "-m", "quorumvault_cli")
 HELP_CPU_S = 1.0
 """Help takes a third of a second on an idle machine; the limit allows for a busy one."""
 
@@ -24,7 +24,7 @@ def program(tmp_path):
     """Add this tree's `quorumvault` to the PATH."""
     script = tmp_path / "bin" / "quorumvault"
     script.parent.mkdir()
-    script.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m quorumvault.cli "$@"\n')
+    script.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m quorumvault_cli "$@"\n')
     script.chmod(0o755)
     path = os.pathsep.join((str(script.parent), os.environ["PATH"]))
     return os.environ | {"PATH": path, "PYTHONPATH": str(ROOT), "NO_COLOR": "1"}
@@ -108,7 +108,7 @@ HEAVY = {"aiohttp", "jwt", "cryptography", "lmdb", "msgspec", "pkcs11", "node", 
 
 def test_help_imports_neither_the_sdk_nor_a_node():
     code = (
-        "import sys; from quorumvault.cli import command; [*command().commands.values()];"
+        "import sys; from quorumvault_cli import command; [*command().commands.values()];"
         f"print(*sorted({HEAVY!r} & set(sys.modules)))"
     )
     done = subprocess.run(
@@ -121,7 +121,7 @@ def test_help_imports_neither_the_sdk_nor_a_node():
 def test_every_command_has_help(program):
     """All commands run in one process, because forty processes would take half a minute."""
     code = (
-        "from quorumvault.cli import command\n"
+        "from quorumvault_cli import command\n"
         "from tools.manual import commands_page\n"
         "import sys\n"
         "for words, _ in commands_page.commands():\n"

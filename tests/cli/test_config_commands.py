@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from typer.testing import CliRunner
 
 from node.config.node_toml import load
-from quorumvault.cli import config
-from quorumvault.cli.exits import Exit, Failure
+from quorumvault_cli import config
+from quorumvault_cli.exits import Exit, Failure
 from tests.support.node.node_toml import node_toml
 
 FILE = node_toml(

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from quorumvault.cli import main
+from quorumvault_cli import main
 from tests.support import ROOT
 
 EXAMPLE = ROOT / "docs/examples/conformance_client.py"
@@ -151,7 +151,7 @@ def test_a_browser_and_a_person_get_tasks_over_http():
         "-o",
         "json",
     ]
-    command = [sys.executable, "-m", "quorumvault.cli", *words]
+    command = [sys.executable, "-m", "quorumvault_cli", *words]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as server:

@@ -13,11 +13,11 @@ import aiohttp
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.cli import app
-from quorumvault.cli.demo.origins import parse_origin
-from quorumvault.cli.demo.page_server import MAX_REPORTS, PageServer
-from quorumvault.cli.exits import Exit
-from quorumvault.local import pages
+from chaos.local import pages
+from quorumvault_cli import app
+from quorumvault_cli.demo.origins import parse_origin
+from quorumvault_cli.demo.page_server import MAX_REPORTS, PageServer
+from quorumvault_cli.exits import Exit
 from quorumvault_engines.inputs import InputError
 
 PAGE, SECOND = "http://localhost:5173", "http://127.0.0.1:3000"

@@ -11,11 +11,11 @@ from signal import SIGINT
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.admin.answers import Event, Events
-from quorumvault.admin.events import NodeEvent, Reader, merge
-from quorumvault.cli import app
-from quorumvault.cli.events import render
-from quorumvault.cli.exits import Exit
+from quorumvault_admin.answers import Event, Events
+from quorumvault_admin.events import NodeEvent, Reader, merge
+from quorumvault_cli import app
+from quorumvault_cli.events import render
+from quorumvault_cli.exits import Exit
 from tests.support.admin.admin_servers import AdminServers, problem
 
 
@@ -211,7 +211,7 @@ def test_follow_continues_when_a_node_restarts(buffers):
         buffers.tell(1, f"before {number}")
     connection = str(buffers.servers.connection_file())
     with subprocess.Popen(
-        [sys.executable, "-m", "quorumvault.cli", "events", "--follow", "--connection", connection],
+        [sys.executable, "-m", "quorumvault_cli", "events", "--follow", "--connection", connection],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,

@@ -10,8 +10,8 @@ from typer.testing import CliRunner
 
 from cluster.membership import cluster_file
 from cluster.membership.config import ClusterConfig
-from quorumvault.admin.create import create_cluster, parse_nodes
-from quorumvault.cli.program import app
+from quorumvault_admin.create import create_cluster, parse_nodes
+from quorumvault_cli.program import app
 
 NODES = [f"dc{n}@127.0.0.{n}" for n in range(1, 6)]
 CREATE = ["cluster", "create", "vault", "--name=prod", *(f"--node={each}" for each in NODES)]

@@ -11,8 +11,8 @@ import sys
 import pytest
 
 from node.monitoring.verdict import Silent
-from quorumvault.admin import https, local_node
-from quorumvault.admin.certs import key_pair
+from quorumvault_admin import https, local_node
+from quorumvault_admin.certs import key_pair
 from tests.support import ROOT, forked
 from tests.support.abilities import skip_unless_mounting_is_allowed
 from tests.support.node import node_folders
@@ -44,7 +44,7 @@ def blank(node_folder):
 
 def local(node_folder, *arguments: str) -> tuple[int, str]:
     variables = node_folder._variables() | {"QUORUMVAULT_LOCAL_CONFIG": str(node_folder.config)}
-    done = forked.run(arguments, variables, module="quorumvault.cli.local")
+    done = forked.run(arguments, variables, module="quorumvault_cli.local")
     return done.returncode, done.stdout + done.stderr
 
 
@@ -213,7 +213,7 @@ def test_a_node_in_another_container_is_not_taken_for_a_stopped_one(node_folder,
     with (node_folder.data / "node.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         done = subprocess.run(
-            [*apart, sys.executable, "-m", "quorumvault.cli.local", name],
+            [*apart, sys.executable, "-m", "quorumvault_cli.local", name],
             cwd=ROOT,
             env=variables,
             capture_output=True,

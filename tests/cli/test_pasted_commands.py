@@ -7,14 +7,14 @@ import subprocess
 
 import pytest
 
-from quorumvault.admin.doctor import judge
-from quorumvault.admin.doctor.facts import FileFacts
 from quorumvault.backup.archiver.sources import local_text
-from quorumvault.cli import doctor, pasting, terminal
-from quorumvault.cli.backup.advice import ADVICE
-from quorumvault.cli.backup.output import print_line
-from quorumvault.cli.console import console
-from tests.support import ROOT, forked
+from quorumvault_admin.doctor import judge
+from quorumvault_admin.doctor.facts import FileFacts
+from quorumvault_cli import doctor, pasting, terminal
+from quorumvault_cli.backup.advice import ADVICE
+from quorumvault_cli.backup.output import print_line
+from quorumvault_cli.console import console
+from tests.support import PACKAGES, ROOT, forked
 
 NAMES = ["a b", "a  b", "it's", "-R", "$(id);*", "~", "a\\x41", "a\n\x1b[2J1", "é\udcff", ":key:"]
 
@@ -80,7 +80,7 @@ RAW_NAME = r"\{[\w.]*(?:path|folder|directory|file|account|device|url)\}"
 def test_no_message_puts_an_unquoted_path_into_a_command():
     found = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
-        for package in ("quorumvault", "node", "hsm", "cluster", "chaos", "deploy/stackctl")
+        for package in (*PACKAGES, "deploy/stackctl")
         for path in (ROOT / package).rglob("*.py")
         if re.search(PROGRAM, source := path.read_text()) and re.search(RAW_NAME, source)
         for node in ast.walk(ast.parse(source))

@@ -7,11 +7,11 @@ import json
 import pytest
 from typer.testing import CliRunner
 
+from chaos.conformance.wire import problem
 from quorumvault import errors
-from quorumvault.cli import record
-from quorumvault.cli.exits import Exit, Failure
-from quorumvault.cli.vault_errors import exit_code
-from quorumvault.conformance.wire import problem
+from quorumvault_cli import record
+from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.vault_errors import exit_code
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.recoveries import serve
 from tests.support.sdk.served_vault import skip_argon2, skip_pauses

@@ -19,12 +19,12 @@ from hsm.ceremony import join_seat_key, split_seat_key
 from hsm.errors import WordsWrong
 from node.config import node_toml as configuration
 from quorumvault import connection
-from quorumvault.admin.audit.sources import read_file
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.create import create_cluster
 from quorumvault.backup.key import digits
-from quorumvault.cli import hsm
-from quorumvault.cli.backup import prompts
+from quorumvault_admin.audit.sources import read_file
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.create import create_cluster
+from quorumvault_cli import hsm
+from quorumvault_cli.backup import prompts
 from quorumvault_engines.inputs import InputError, files, values
 from quorumvault_engines.inputs.keys import read_certificates, read_public_key
 from tests.support.node.node_toml import node_toml

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from typer.main import get_command
 from typer.testing import CliRunner
 
-from quorumvault.cli import app
+from quorumvault_cli import app
 from quorumvault_engines.inputs import InputError, files
 from quorumvault_engines.inputs.keys import private_pem, read_private_key
 from tests.support.node.node_toml import SOFTHSM
@@ -172,7 +172,7 @@ def test_a_site_accepts_a_storage_whose_secrets_exist_only_in_the_container(stor
     def plan():
         raise RuntimeError("the planning begins")
 
-    monkeypatch.setattr("quorumvault.cli.site._machine", plan)
+    monkeypatch.setattr("quorumvault_cli.site._machine", plan)
     url, *options = storage.split()
     options = [f"--storage-option={each}" for each in options]
     assert "the planning begins" in told("site", "apply", f"--from={url}", *options)

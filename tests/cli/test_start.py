@@ -10,7 +10,7 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.cli import COMMANDS, GROUPS, app, command, node_run
+from quorumvault_cli import COMMANDS, GROUPS, app, command, node_run
 from tests.support import ROOT
 from tests.support.node import node_folders
 from tests.support.node.running import answers
@@ -20,13 +20,13 @@ pytestmark = pytest.mark.slow
 
 RUN = """
 import sys
-from quorumvault.cli.__main__ import run
+from quorumvault_cli.__main__ import run
 try:
     run()
 finally:
     print(*sys.modules, file=sys.stderr)
 """
-ALL_COMMANDS = {f"quorumvault.cli.{name}" for name in (*COMMANDS, *GROUPS) if name != "completion"}
+ALL_COMMANDS = {f"quorumvault_cli.{name}" for name in (*COMMANDS, *GROUPS) if name != "completion"}
 HEAVY = {"aiohttp", "asyncio", "cryptography", "jwt", "msgspec", "pydantic", "ssl", "node"}
 SERVER = {"pkcs11", "prometheus_client", "structlog", "hsm", "chaos", "fsspec", "markdown_it"}
 
@@ -73,7 +73,7 @@ def test_the_help_says_what_each_command_does():
 
 def test_a_status_imports_neither_the_sdk_nor_the_server(tmp_path):
     modules = modules_of(run("cluster", "status", "--connection", tmp_path / "absent"))
-    assert "quorumvault.admin.client" in modules
+    assert "quorumvault_admin.client" in modules
     assert modules & {*SERVER, "jwt", "quorumvault.vault"} == set()
 
 
@@ -132,8 +132,8 @@ def test_a_node_refuses_a_bad_file_in_the_same_way_with_and_without_the_parser(t
 
 SECRET_IN_A_CYCLE = """
 import gc, os, sys
-from quorumvault.cli import collector, completion
-from quorumvault.cli.__main__ import run
+from quorumvault_cli import collector, completion
+from quorumvault_cli.__main__ import run
 
 class Secret:
     def __del__(self, write=os.write):

@@ -20,11 +20,11 @@ from typer.testing import CliRunner
 from node.monitoring.judge import judge
 from node.monitoring.status_report import CertificateLine
 from node.monitoring.verdict import Silent
-from quorumvault.admin.client import AdminClient
-from quorumvault.cli import app
-from quorumvault.cli.cluster import status, status_table
-from quorumvault.cli.cluster.status_table import rows
-from quorumvault.cli.options import Format
+from quorumvault_admin.client import AdminClient
+from quorumvault_cli import app
+from quorumvault_cli.cluster import status, status_table
+from quorumvault_cli.cluster.status_table import rows
+from quorumvault_cli.options import Format
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.node.five_reports import (
     PLACES,
@@ -319,7 +319,7 @@ class _watching:  # noqa: N801 - reads as a verb
         connection = str(servers.connection_file())
         self.process = subprocess.Popen(
             [
-                *(sys.executable, "-m", "quorumvault.cli", "cluster", "status", "--watch"),
+                *(sys.executable, "-m", "quorumvault_cli", "cluster", "status", "--watch"),
                 *("--every", "0.5", "--connection", connection),
             ],
             stderr=subprocess.PIPE,

@@ -14,12 +14,12 @@ from typer.testing import CliRunner
 from cluster.membership import cluster_file
 from node.config import tls_files
 from quorumvault import Vault, errors
-from quorumvault.admin.errors import InvalidInputError
-from quorumvault.admin.members.plan import change_of
-from quorumvault.admin.restore.next_life import move_seats
-from quorumvault.cli import app, chaos
-from quorumvault.cli.exits import Exit, Failure
-from quorumvault.cli.record import work
+from quorumvault_admin.errors import InvalidInputError
+from quorumvault_admin.members.plan import change_of
+from quorumvault_admin.restore.next_life import move_seats
+from quorumvault_cli import app, chaos
+from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.record import work
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.inputs import InputError
 from tests.support.admin.admin_servers import AdminServers
@@ -62,7 +62,7 @@ def refused(command, code=Exit.USAGE):
 
 def process(command, **environment):
     return subprocess.run(
-        [sys.executable, "-m", "quorumvault.cli", *command.split()],
+        [sys.executable, "-m", "quorumvault_cli", *command.split()],
         env=os.environ | environment,
         capture_output=True,
         check=False,

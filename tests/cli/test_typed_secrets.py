@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from chaos.conformance.vault import HonestVault
 from hsm.ceremony import split_seat_key
 from quorumvault import Vault
 from quorumvault.backup.key.digits import show_digits
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit
-from quorumvault.conformance.vault import HonestVault
 from quorumvault.errors import Unavailable, WrongPassword
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit
 from tests.support.sdk.served_vault import Served, lose_attempts
 from tests.support.terminal import CTRL_C, Terminal
 

@@ -8,12 +8,12 @@ from datetime import UTC, datetime
 import pytest
 import typer
 
-from quorumvault.admin.clock import describe_offset
-from quorumvault.cli import audit, vault_restore
-from quorumvault.cli.backup.options import select
-from quorumvault.cli.cluster.status_table import short_duration
-from quorumvault.cli.exits import Failure
 from quorumvault.storage.drive.settings import is_confidential
+from quorumvault_admin.clock import describe_offset
+from quorumvault_cli import audit, vault_restore
+from quorumvault_cli.backup.options import select
+from quorumvault_cli.cluster.status_table import short_duration
+from quorumvault_cli.exits import Failure
 from quorumvault_engines.text import duration, period
 
 OPTIONS = {

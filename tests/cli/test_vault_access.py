@@ -12,10 +12,10 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault import Endpoint
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit
-from quorumvault.cli.options import VaultOptions
-from quorumvault.cli.vault_access import vault_access
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit
+from quorumvault_cli.options import VaultOptions
+from quorumvault_cli.vault_access import vault_access
 from quorumvault_engines.encoding import b64u_encode
 from tests.support.sdk.app_devices import app_entry, token_with
 from tests.support.sdk.served_vault import open_vault, skip_argon2

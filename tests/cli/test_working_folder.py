@@ -11,12 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.local.cluster import ProcessNode
-from quorumvault.local.python_process import spawn_context
-from tests.support import ROOT
+from chaos.local.cluster import ProcessNode
+from chaos.local.python_process import spawn_context
+from tests.support import PACKAGES, ROOT
 
 COMMAND = str(Path(sys.executable).with_name("quorumvault"))
-PACKAGES = ("quorumvault_engines", "cluster", "hsm", "node", "quorumvault", "chaos")
 STARTS_PYTHON = re.compile(r'sys\.executable,\s*"-[cm]"|"spawn"|"forkserver"')
 PYTHON_IN_A_SCRIPT = re.compile(r'\bpython3?"?,? +(-[A-Za-z, -]*[cm])\b(?! .import sys;)')
 

@@ -11,9 +11,9 @@ from aiohttp import web
 
 from cluster.transport.listening import ALL_IPV4, caller_address, listen, local_hosts
 from node.monitoring.verdict import Silent
-from quorumvault.admin import local_listener, local_node
-from quorumvault.admin.doctor import gather
-from quorumvault.admin.probe import exporter
+from quorumvault_admin import local_listener, local_node
+from quorumvault_admin.doctor import gather
+from quorumvault_admin.probe import exporter
 from tests.support import ROOT
 from tests.support.name_server import name_server
 from tests.support.own_network import own_network
@@ -72,7 +72,7 @@ def test_local_commands_the_health_check_and_deploy_reach_a_listener(sysctl, hos
     def ask():
         healthy = ROOT / "deploy/image/scripts/healthy.sh"
         subprocess.run([healthy, f"[{host}]" if ":" in host else host], check=True)
-        survey = ["bash", ROOT / "quorumvault/admin/deploy/remote.sh", "survey", "9090"]
+        survey = ["bash", ROOT / "quorumvault_admin/deploy/remote.sh", "survey", "9090"]
         assert subprocess.check_output([*survey, *local_hosts(host)]) == b"ready"
         return local_node.get((host, 9090), "/readyz").body
 
@@ -82,7 +82,7 @@ def test_local_commands_the_health_check_and_deploy_reach_a_listener(sysctl, hos
 
 def test_an_older_release_that_refuses_ipv4_is_still_reached():
     def ask():
-        survey = ["bash", ROOT / "quorumvault/admin/deploy/remote.sh", "survey", "9090"]
+        survey = ["bash", ROOT / "quorumvault_admin/deploy/remote.sh", "survey", "9090"]
         said = subprocess.check_output([*survey, *local_hosts("::")])
         return said, local_node.get(("::", 9090), "/readyz").body
 

@@ -11,12 +11,12 @@ from typing import get_args
 import msgspec
 import pytest
 
+from chaos.conformance import contract
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.scenarios import SCENARIOS
+from chaos.conformance.trial import Trial, ask_for_features
+from chaos.conformance.vault import HonestVault
 from cluster.transport.certificates import create_authority
-from quorumvault.conformance import contract
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.scenarios import SCENARIOS
-from quorumvault.conformance.trial import Trial, ask_for_features
-from quorumvault.conformance.vault import HonestVault
 from tests.support import ROOT
 from tests.support.sdk import client_mistakes, released_client
 from tests.support.sdk.served_vault import skip_pauses
@@ -161,7 +161,7 @@ def test_every_scenario_has_a_client_that_fails_it():
 
 
 def test_every_rule_cites_a_heading():
-    source = "".join(each.read_text() for each in (ROOT / "quorumvault/conformance").glob("*.py"))
+    source = "".join(each.read_text() for each in (ROOT / "chaos/conformance").glob("*.py"))
     for see in {each.see for each in SCENARIOS} | set(re.findall(r"\w+/[\w-]+\.md#[\w-]+", source)):
         page, anchor = see.split("#")
         headings = re.findall(r"^#+ (.*)", (ROOT / "docs" / page).read_text(), re.MULTILINE)

@@ -12,7 +12,7 @@ import httpx
 import pytest
 import yaml
 
-from quorumvault.local.cluster import PortBlock
+from chaos.local.cluster import PortBlock
 from tests.support.deploy.prometheus_rules import ALERTS
 from tests.support.deploy.replay import ROUTES
 from tests.support.deploy.watch import program

@@ -29,7 +29,7 @@ RESOLUTIONS = {"oldest": "lowest-direct", "newest": "highest"}
 # counts if it names a line of our code, and not if one library merely warns of another.
 OUR_WARNINGS_ARE_ERRORS = (
     "import warnings; warnings.filterwarnings("
-    "'error', module=r'(__main__|chaos|cluster|hsm|node|quorumvault|quorumvault_engines)\\b')\n"
+    "'error', module=r'(__main__|chaos|cluster|hsm|node|quorumvault\\w*)\\b')\n"
 )
 
 

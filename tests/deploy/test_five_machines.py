@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorumvault._constants import VERSION
-from quorumvault.admin.site.host import SOFTHSM
+from quorumvault_admin.site.host import SOFTHSM
 from tests.support.deploy.builds import ENVIRONMENT, released_modules, released_package
 from tests.support.deploy.compose_stack import READY_S, SEATS
 from tests.support.deploy.coordinator import record_command

@@ -18,11 +18,11 @@ import yaml
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from chaos.local.cluster import softhsm_module
 from cluster.membership.cluster_file import NodeEntry
-from quorumvault.admin.create import create_cluster
-from quorumvault.admin.site import tenant_tables
-from quorumvault.local.cluster import softhsm_module
 from quorumvault.storage import ssh_login
+from quorumvault_admin.create import create_cluster
+from quorumvault_admin.site import tenant_tables
 from tests.support import ROOT
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.releases import COMMITS, since

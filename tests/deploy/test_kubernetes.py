@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from quorumvault._constants import VERSION
-from quorumvault.admin.certs import key_pair
+from quorumvault_admin.certs import key_pair
 from tests.support.backup.real_servers import INSTALLED
 from tests.support.deploy.compose_stack import SEATS
 from tests.support.deploy.kubernetes import ADDRESS, IMAGE, eventually, own_cluster

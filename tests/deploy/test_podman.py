@@ -12,7 +12,7 @@ import subprocess
 import pytest
 
 from quorumvault._constants import VERSION
-from quorumvault.admin.site import site_file
+from quorumvault_admin.site import site_file
 from tests.support import ROOT
 from tests.support.deploy import coordinator
 from tests.support.deploy.builds import build_image

@@ -24,9 +24,9 @@ from urllib.parse import quote
 
 import pytest
 
+from chaos.local.cluster import PortBlock
 from quorumvault import connection
-from quorumvault.admin.certs import key_pair
-from quorumvault.local.cluster import PortBlock
+from quorumvault_admin.certs import key_pair
 from tests.support.deploy.builds import released_image, released_monitoring_image
 from tests.support.deploy.compose_stack import READY_S, SEATS, docker
 from tests.support.deploy.coordinator import record_command

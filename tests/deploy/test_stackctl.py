@@ -13,7 +13,7 @@ import pytest
 
 from cluster.membership.cluster_file import MAX_LIMIT, MAX_SHARDS
 from node.monitoring.verdict import Silent
-from quorumvault.admin import create
+from quorumvault_admin import create
 from stackctl import StackError, env_file, folder, health, lifecycle, volumes
 from stackctl.docker import Container
 from stackctl.health import Problem, next_to_restart, problem_at

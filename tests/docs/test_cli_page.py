@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from quorumvault.cli.examples import EXAMPLES
+from quorumvault_cli.examples import EXAMPLES
 from tests.support.docs import command_lines
 from tools.manual import commands_page
 
@@ -14,7 +14,7 @@ COMMANDS = dict(commands_page.commands())
 
 
 def test_every_command_has_an_example_and_every_example_a_command():
-    assert set(EXAMPLES) == set(COMMANDS), "quorumvault/cli/examples.py has one of each"
+    assert set(EXAMPLES) == set(COMMANDS), "quorumvault_cli/examples.py has one of each"
 
 
 @pytest.mark.parametrize("words", COMMANDS)

@@ -10,7 +10,7 @@ import pytest
 from chaos.process import preparation
 from node import exits
 from node.config import node_toml
-from quorumvault.cli.exits import Exit
+from quorumvault_cli.exits import Exit
 from tests.support import ROOT
 from tools.manual import configuration_page, faults_page, generated, metrics_page, python_page
 

@@ -10,7 +10,7 @@ from itertools import pairwise, product
 import pytest
 
 from cluster.state_machine import restore
-from quorumvault.admin.create import DEFAULT_LIMIT
+from quorumvault_admin.create import DEFAULT_LIMIT
 from tests.support import ROOT
 from tools.guess_search.bounds import Situation, guesses_after_restore, most_guesses
 

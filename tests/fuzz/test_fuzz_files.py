@@ -23,8 +23,8 @@ from hsm.package import Header, close_package, open_package, read_header
 from node.config import node_toml
 from quorumvault import connection
 from quorumvault._internal import SavedState
-from quorumvault.admin.deploy import inventory
 from quorumvault.errors import StateFileError
+from quorumvault_admin.deploy import inventory
 from quorumvault_engines import api
 from tests.support.cluster.cluster_files import VALID_DOCUMENT
 from tests.support.fuzz.fuzz_kit import decoded, foreign_json, fuzz, judged, spoiled, twisted, valid

@@ -12,8 +12,8 @@ from cluster.vault_backup.document import BackupDamagedError, read_document
 from cluster.vault_backup.ended_list import open_ended, read_ended
 from cluster.vault_backup.manifest import open_manifest, read_manifest
 from cluster.vault_backup.shard_file import open_shard
-from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.storage.client import Storage
+from quorumvault_admin.vault_backup.repository import Repository
 from quorumvault_engines.encoding import enc, u32
 from quorumvault_engines.stream import Sealer
 from tests.support.admin.vault_backup_kit import KEY, Writer

@@ -9,7 +9,7 @@ from cluster.snapshots import contents
 from cluster.state_machine.ledger import encode_row
 from cluster.state_machine.record import decode_record, ids_match
 from cluster.state_machine.restore import derived_row
-from quorumvault.admin.restore import records
+from quorumvault_admin.restore import records
 from tools.guess_search import five_seats, plan
 from tools.guess_search.__main__ import main
 from tools.guess_search.bounds import Situation, most_guesses

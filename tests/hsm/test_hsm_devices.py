@@ -19,7 +19,7 @@ from hsm.key_names import held_names
 from hsm.key_templates import CIPHER_USES
 from hsm.module import get_module
 from hsm.probe import Seat
-from quorumvault.admin.doctor.hsm import _round_trip
+from quorumvault_admin.doctor.hsm import _round_trip
 from tests.support.hsm.other_modules import (
     ALWAYS,
     BUSY,

@@ -8,8 +8,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from cluster.state_machine.commands import PROBE_MARK
-from quorumvault.admin.probe.rounds import account_name
 from quorumvault.events import account_hash
+from quorumvault_admin.probe.rounds import account_name
 from quorumvault_engines.identifiers import account_key
 from tests.support.node.api_client import ApiClient, listening
 from tests.support.node.memory_vault import CLUSTER_ID, RECORD_KEY

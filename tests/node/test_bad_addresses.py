@@ -21,8 +21,8 @@ from node.config.tenants import KeySetUrl
 from node.delivery import http, sinks
 from node.delivery.loop import DeliveryError
 from node.status.self_check import listener_problem
-from quorumvault.admin import https
-from quorumvault.admin.doctor import key_exchange
+from quorumvault_admin import https
+from quorumvault_admin.doctor import key_exchange
 from tests.support.cluster.link_mesh import CLUSTER_ID, Mesh, write_tls
 from tests.support.name_server import name_server
 from tests.support.node.receiver import receiving

@@ -42,8 +42,8 @@ from node.problems import Problem
 from node.reload import Reloader
 from node.workers.group import WorkerGroup
 from node.workers.pickling import dumps
-from quorumvault.admin.doctor import clients
-from quorumvault.cli.config import validate
+from quorumvault_admin.doctor import clients
+from quorumvault_cli.config import validate
 from tests.support.cluster.link_mesh import CLUSTER_ID, HOSTS, cluster_file, write_tls
 from tests.support.cluster.reissue import reissue
 from tests.support.node.node_toml import node_toml

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from node.config.node_toml import ConfigError, load
 from node.delivery.probe import probe_receivers
-from quorumvault.cli.config import app
+from quorumvault_cli.config import app
 from tests.support.node.node_toml import node_toml
 from tests.support.node.receiver import SECRET
 

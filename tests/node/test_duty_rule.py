@@ -9,7 +9,7 @@ from collections import Counter
 from tests.support import ROOT
 from tests.support.docs.duties_page import documented_duties
 
-FOLDERS = ("cluster", "hsm", "node", "quorumvault/admin/probe", "quorumvault/admin/vault_backup")
+FOLDERS = ("cluster", "hsm", "node", "quorumvault_admin/probe", "quorumvault_admin/vault_backup")
 STARTERS = {
     "create_task",
     "ensure_future",
@@ -47,8 +47,8 @@ ALLOWED = {
     "node/listeners.py": (3, "one connection, or one pause"),
     "node/workers/channel.py": (1, "one request"),
     "node/workers/poll.py": (1, "one request"),
-    "quorumvault/admin/probe/rounds.py": (1, "the command ends with it"),
-    "quorumvault/admin/vault_backup/fetch.py": (2, "one request to each node"),
+    "quorumvault_admin/probe/rounds.py": (1, "the command ends with it"),
+    "quorumvault_admin/vault_backup/fetch.py": (2, "one request to each node"),
 }
 """How many tasks, timers and threads a file starts without the supervisor, and why it may."""
 

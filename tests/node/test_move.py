@@ -33,9 +33,9 @@ from node.exits import (
 )
 from node.startup import move, wait_for_space
 from node.startup.conversion import needs_conversion
-from quorumvault.admin.doctor import gather, judge
-from quorumvault.admin.doctor.facts import Level
-from quorumvault.cli.exits import Failure
+from quorumvault_admin.doctor import gather, judge
+from quorumvault_admin.doctor.facts import Level
+from quorumvault_cli.exits import Failure
 from tests.support.abilities import mount, needs_root
 from tests.support.node.stopped_node import StoppedNode, put
 from tests.support.system.released_vault import command

@@ -18,9 +18,9 @@ from node.monitoring.status_report import AdmissionLine
 from node.monitoring.verdict import Silent
 from node.status import self_check
 from node.workers import merge
-from quorumvault.admin.doctor import judge_online
-from quorumvault.cli.cluster import status_table
-from quorumvault.cli.cluster.status import Snapshot
+from quorumvault_admin.doctor import judge_online
+from quorumvault_cli.cluster import status_table
+from quorumvault_cli.cluster.status import Snapshot
 from tests.support.cluster.link_mesh import Mesh
 from tests.support.node import five_reports as f
 

@@ -42,7 +42,7 @@ def run(node, prefix, *command):
     arguments = (*command, "--config", str(node.config))
     if not prefix:
         return node.run(*arguments)
-    program = [*prefix, sys.executable, "-m", "quorumvault.cli", *arguments]
+    program = [*prefix, sys.executable, "-m", "quorumvault_cli", *arguments]
     done = subprocess.run(program, capture_output=True, text=True, timeout=60, check=False)
     return done.returncode, done.stdout, done.stderr
 

@@ -24,8 +24,8 @@ from node.delivery import sinks
 from node.delivery.loop import DeliveryError
 from node.delivery.probe import probe_receivers
 from node.status.self_check import listener_problem
-from quorumvault.admin import https
-from quorumvault.admin.doctor import dns
+from quorumvault_admin import https
+from quorumvault_admin.doctor import dns
 from tests.support.cluster.link_mesh import Mesh
 from tests.support.name_server import name_server
 from tests.support.node.receiver import receiving

@@ -19,7 +19,7 @@ from cluster.storage.data_dir import DataDir
 from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT, EXIT_TRY_AGAIN, StartRefused
 from node.startup.start import claim_node, open_worker, prepare_node
 from node.workers.processes import Children
-from quorumvault.admin.create import create_cluster
+from quorumvault_admin.create import create_cluster
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.name_server import name_server
 from tests.support.node.node_toml import node_toml
@@ -61,7 +61,7 @@ class NodeFiles:
     def run(self) -> subprocess.CompletedProcess[str]:
         """The real command, in its own process."""
         return subprocess.run(
-            [sys.executable, "-m", "quorumvault.cli", "node", "run", "--config", self.config],
+            [sys.executable, "-m", "quorumvault_cli", "node", "run", "--config", self.config],
             env={**os.environ, "SOFTHSM2_CONF": str(self.root / "softhsm2.conf")},
             capture_output=True,
             text=True,

@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from node.api import sign_in
 from node.api.key_sets import REFRESH_S
 from node.api.tokens import Scope
-from quorumvault.admin.create import create_cluster
-from quorumvault.admin.site.tenant_tables import SIGN_IN_LIMITS
+from quorumvault_admin.create import create_cluster
+from quorumvault_admin.site.tenant_tables import SIGN_IN_LIMITS
 from tests.support import ROOT
 from tests.support.cluster.table_cluster import place
 from tests.support.node.issuer import jwk

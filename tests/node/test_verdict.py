@@ -15,9 +15,9 @@ from node.monitoring.alarms import MAX_LINE
 from node.monitoring.judge import judge
 from node.monitoring.status_report import CertificateLine, Counts, NodeView, TenantLine
 from node.monitoring.verdict import SYNC, Silent
-from quorumvault.admin.doctor import judge_online
-from quorumvault.admin.doctor.gather_online import NodeFacts
-from quorumvault.cli.cluster import status_table
+from quorumvault_admin.doctor import judge_online
+from quorumvault_admin.doctor.gather_online import NodeFacts
+from quorumvault_cli.cluster import status_table
 from tests.support.node import five_reports as f
 
 

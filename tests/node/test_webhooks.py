@@ -15,7 +15,7 @@ from node.delivery.http import SEND_S
 from node.delivery.progress import FRAME_PREFIX, decode_report
 from node.monitoring.events import Query
 from quorumvault import events
-from quorumvault.admin import client, local_node
+from quorumvault_admin import client, local_node
 from quorumvault_engines.events import parse_secret, signature
 from tests.support.node.delivery_kit import event, gap, summary, trail_nodes
 from tests.support.node.receiver import SECRET, receiving

@@ -10,13 +10,13 @@ from uuid import uuid4
 import pytest
 from typer.testing import CliRunner
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import AsyncVault, ConnectionFileError, Vault, VaultError, connection
-from quorumvault.admin.create import create_cluster
-from quorumvault.cli import app
-from quorumvault.cli.exits import Exit
-from quorumvault.conformance.vault import HonestVault
 from quorumvault.errors import Tampered
 from quorumvault.events import EventReader
+from quorumvault_admin.create import create_cluster
+from quorumvault_cli import app
+from quorumvault_cli.exits import Exit
 from quorumvault_engines.encoding import b64u_encode
 from tests.support.cluster.table_cluster import place
 from tests.support.sdk.served_vault import Served, open_vault
@@ -146,7 +146,7 @@ def test_a_file_that_cannot_work_is_refused_with_its_cause(fields, cause):
 
 
 def test_a_file_too_large_for_clients_is_not_written(monkeypatch):
-    monkeypatch.setattr("quorumvault.admin.app_file.MAX_CONNECTION_BYTES", 10_000)
+    monkeypatch.setattr("quorumvault_admin.app_file.MAX_CONNECTION_BYTES", 10_000)
     ranges = [{"start": f"{start:04x}", "current": OPERATOR} for start in range(10)]
     assert "join neighboring ranges" in refusal(write("map.json", {"ranges": ranges}))
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import problem
 from quorumvault import errors
-from quorumvault.conformance.vault import HonestVault
-from quorumvault.conformance.wire import problem
 from quorumvault_engines._engines import CoreMemory
 from tests.support.sdk.client import Client
 from tests.support.sdk.recoveries import KEY, fail, guess, registered, save_a_proof, serve

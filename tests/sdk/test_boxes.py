@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from quorumvault._protocol import sealing
+from chaos import sealing
 from tests.support import ROOT
 
 VECTORS = json.loads((ROOT / "tests/vectors.json").read_text())

@@ -8,7 +8,6 @@ import quorumvault
 import quorumvault.backup
 from tests.support import ROOT
 
-NOT_IN_THE_CLIENT = {"admin", "cli", "conformance", "local"}
 FINDS_FILES = {"__file__", "__path__", "resources", "pkgutil"}
 
 
@@ -68,5 +67,4 @@ def test_the_sdk_does_not_look_for_its_own_files():
 
 def test_the_sdk_has_no_data_file():
     files = [each.relative_to(ROOT) for each in (ROOT / "quorumvault").rglob("*.*")]
-    files = [each for each in files if each.parts[1] not in NOT_IN_THE_CLIENT]
     assert [each.name for each in files if ".py" not in each.name] == ["py.typed"]

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.conformance.vault import PREVIOUS_CLUSTER, HonestVault
+from chaos.conformance.wire import ok, problem
 from quorumvault import errors
-from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
-from quorumvault.conformance.wire import ok, problem
 from tests.support.sdk.client import Client
 from tests.support.sdk.recoveries import fail, lost, registered, serve
 

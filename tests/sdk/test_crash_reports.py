@@ -13,13 +13,13 @@ from unittest import mock
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
+from chaos.conformance.wire import problem
 from quorumvault import AsyncVault, Vault, backup, connection, errors, events
 from quorumvault._io import runner
 from quorumvault._io.transport import Transport
 from quorumvault.backup import AsyncBackup, Backup, FileKeyStore, MemoryKeyStore
 from quorumvault.backup.key import verifier
 from quorumvault.backup.operations import disable
-from quorumvault.conformance.wire import problem
 from quorumvault.file_encryption import decrypt_file, encrypt_file
 from tests.support.sdk.served_vault import lose_attempts, open_vault, skip_pauses
 

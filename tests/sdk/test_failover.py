@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.conformance.wire import problem
 from quorumvault import Endpoint, errors
-from quorumvault.conformance.wire import problem
 from quorumvault_engines._engines import CoreMemory
 from tests.support.sdk.client import Client
 from tests.support.sdk.recoveries import KEY, attempted_at, fail, registered, serve

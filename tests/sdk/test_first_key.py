@@ -10,10 +10,10 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.other_device import OtherDevice
+from chaos.conformance.vault import HonestVault, random_element
+from chaos.conformance.wire import ok, problem
 from quorumvault import errors
-from quorumvault.conformance.other_device import OtherDevice
-from quorumvault.conformance.vault import HonestVault, random_element
-from quorumvault.conformance.wire import ok, problem
 from quorumvault_engines import identifiers
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.effects import EffectError, Fault

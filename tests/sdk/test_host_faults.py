@@ -17,10 +17,10 @@ import threading
 
 import pytest
 
+from chaos.conformance.other_device import OtherDevice
+from chaos.conformance.wire import Reply
 from quorumvault import AsyncVault, errors
 from quorumvault._io import runner, storage
-from quorumvault.conformance.other_device import OtherDevice
-from quorumvault.conformance.wire import Reply
 from tests.support.sampling import strides
 from tests.support.sdk.served_vault import (
     KEY,

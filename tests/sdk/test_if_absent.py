@@ -8,8 +8,8 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import errors
-from quorumvault.conformance.vault import HonestVault
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.served_vault import KEY, open_vault
 

@@ -8,8 +8,8 @@ from uuid import uuid4
 import pytest
 
 from quorumvault import ConnectionFileError, Unavailable
-from quorumvault.admin.doctor import signing_keys
 from quorumvault.events import EventReader
+from quorumvault_admin.doctor import signing_keys
 from tests.support.sdk.app_devices import DEVICES, app_entry
 from tests.support.sdk.core_library import CoreError
 

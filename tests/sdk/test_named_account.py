@@ -8,9 +8,9 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import problem
 from quorumvault import AlreadyRegistered, Denied, Vault
-from quorumvault.conformance.vault import HonestVault
-from quorumvault.conformance.wire import problem
 from tests.support.sdk.app_devices import DEVICES, app_entry, token_with
 from tests.support.sdk.served_vault import KEY, Served
 

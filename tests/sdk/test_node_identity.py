@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.conformance.vault import PREVIOUS_CLUSTER, HonestVault
+from chaos.conformance.wire import problem
 from cluster.transport.certificates import node_uri
 from quorumvault import Endpoint, errors
-from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
-from quorumvault.conformance.wire import problem
 from quorumvault_engines._engines import CoreMemory
 from tests.support.sdk.client import Client
 from tests.support.sdk.recoveries import KEY, fail, registered, serve

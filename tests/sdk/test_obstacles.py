@@ -8,10 +8,10 @@ import datetime as dt
 
 import pytest
 
+from chaos.conformance.vault import SEATS
 from cluster.transport import certificates
 from quorumvault import AsyncVault, Unavailable
 from quorumvault._io import transport
-from quorumvault.conformance.vault import SEATS
 from tests.support.sdk.served_vault import open_vault, skip_pauses
 from tests.support.tcp_proxy import Tunnel
 

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
+from chaos.conformance.vault import PREVIOUS_CLUSTER, HonestVault
 from quorumvault import errors
-from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
 from tests.support.sdk.client import Client, Killed
 
 KEY = b"k" * 32

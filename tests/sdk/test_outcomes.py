@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import errors
-from quorumvault.conformance.vault import HonestVault
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.story import KEY, NEW, RIGHT, Story
 

@@ -9,10 +9,10 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import Vault, errors
 from quorumvault._protocol.core import password_forms
-from quorumvault.admin import create, directory
-from quorumvault.conformance.vault import HonestVault
+from quorumvault_admin import create, directory
 from tests.support import ROOT
 from tests.support.sdk.client import Client
 from tests.support.sdk.core_source import SOURCE

@@ -14,11 +14,12 @@ import pytest
 import truststore
 
 from quorumvault import errors
-from quorumvault.admin import https
 from quorumvault.backup.errors import StorageError
 from quorumvault.events import EventReader
 from quorumvault.storage.client import Storage
+from quorumvault_admin import https
 from quorumvault_engines.tls import trusting
+from tests.support import PACKAGES
 from tests.support.sdk.served_vault import Served, open_vault
 
 PATCHES = {
@@ -103,7 +104,7 @@ def test_the_contexts_of_operators_and_nodes_trust_only_their_authority(served, 
     make = """
 from pathlib import Path
 from cluster.transport.certificates import client_context
-from quorumvault.admin import https
+from quorumvault_admin import https
 from quorumvault_engines.tls import trusting
 contexts = client_context(Path(CA)), trusting(Path(CA).read_text())
 """
@@ -203,7 +204,7 @@ def test_only_one_module_makes_the_contexts_for_the_vault():
     top = Path(__file__).parents[2]
     makers = {
         path.relative_to(top).as_posix()
-        for package in ("chaos", "cluster", "hsm", "node", "quorumvault")
+        for package in set(PACKAGES) - {"quorumvault_engines"}
         for path in (top / package).rglob("*.py")
         if "import ssl" in (text := path.read_text()) or "from ssl" in text
         for node in ast.walk(ast.parse(text))

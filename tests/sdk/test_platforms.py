@@ -7,17 +7,15 @@ import fcntl
 import os
 import subprocess
 import sys
-import tomllib
-from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
 
 from quorumvault.backup.restorer import safe_moves
 from quorumvault_engines import durable_file
-from tests.support import ROOT
+from tests.support import PACKAGES, ROOT
 
-OURS = ("chaos", "cluster", "deploy", "engines", "hsm", "node")
+OURS = set(PACKAGES) - {"quorumvault", "quorumvault_engines"}
 
 IMPORT_ALL = """
 import sys
@@ -123,24 +121,7 @@ def test_an_application_may_have_packages_with_the_names_of_ours(tmp_path):
         (tmp_path / name / "__init__.py").write_text("raise SystemExit('not the SDK to import')")
     done = run(IMPORT_ALL, tmp_path)
     assert done.returncode == 0, done.stderr
-    assert set(OURS).isdisjoint(done.stdout.split())
-
-
-@pytest.mark.slow
-def test_the_client_wheel_works_without_the_operators_library_and_the_command_line(tmp_path):
-    project = tomllib.loads((ROOT / "deploy/client/pyproject.toml").read_text())
-    excluded = project["tool"]["maturin"]["exclude"]
-    patterns = [each if isinstance(each, str) else each["path"] for each in excluded]
-    for source in (ROOT / "quorumvault").rglob("*.py"):
-        if not any(fnmatch(f"/{source.relative_to(ROOT)}", each) for each in patterns):
-            copy = tmp_path / source.relative_to(ROOT)
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            copy.write_bytes(source.read_bytes())
-    packages = {each.parent.name for each in tmp_path.glob("quorumvault/*/__init__.py")}
-    assert packages == {"_io", "_protocol", "backup", "storage", "testing"}
-    done = run(IMPORT_ALL + "print(quorumvault.__file__)", tmp_path)
-    assert done.returncode == 0, done.stderr
-    assert Path(done.stdout.splitlines()[-1]).is_relative_to(tmp_path)
+    assert OURS.isdisjoint(done.stdout.split())
 
 
 @pytest.mark.slow

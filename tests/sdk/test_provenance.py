@@ -10,10 +10,10 @@ import msgspec
 import pytest
 from aiohttp import web
 
+from chaos.conformance.vault import SEATS, HonestVault
+from chaos.conformance.wire import problem
 from node.api.operations import OPERATIONS
 from quorumvault import errors
-from quorumvault.conformance.vault import SEATS, HonestVault
-from quorumvault.conformance.wire import problem
 from quorumvault.events import EventReader
 from quorumvault_engines._engines import core_provenance
 from tests.support.sdk import client

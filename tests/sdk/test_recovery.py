@@ -7,9 +7,9 @@ import re
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import problem
 from quorumvault import errors
-from quorumvault.conformance.vault import HonestVault
-from quorumvault.conformance.wire import problem
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.recoveries import secrets_of
@@ -440,7 +440,7 @@ def test_a_state_file_of_another_account_is_reported_as_such(
     vault, phone, tmp_path, monkeypatch, call, used_for
 ):
     getattr(phone, used_for)()
-    monkeypatch.setattr("quorumvault.conformance.vault.SHARD", 3)
+    monkeypatch.setattr("chaos.conformance.vault.SHARD", 3)
     vault.record_id, vault.record = b"\x01" * 32, None
     Client(vault, tmp_path / "of-this-account").register()
     with pytest.raises(errors.OtherAccount, match="to another account, or the token") as caught:

@@ -7,9 +7,9 @@ from functools import partial
 import pytest
 from msgspec import UNSET, structs
 
+from chaos.conformance.vault import SEATS, HonestVault
+from chaos.conformance.wire import problem
 from quorumvault import errors
-from quorumvault.conformance.vault import SEATS, HonestVault
-from quorumvault.conformance.wire import problem
 from quorumvault_engines._engines import CoreMemory
 from tests.support.sdk.client import Client
 from tests.support.sdk.effects import Fault

@@ -10,9 +10,9 @@ import json
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import errors
 from quorumvault._internal import LAPSE_AFTER_S
-from quorumvault.conformance.vault import HonestVault
 from tests.support.releases import since
 from tests.support.sdk import released_states
 from tests.support.sdk.client import Client

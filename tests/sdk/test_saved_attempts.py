@@ -6,11 +6,11 @@ import json
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import ok, problem
 from quorumvault import errors
 from quorumvault._io.state_file import MAX_STATE_BYTES
-from quorumvault.cli.backup import errors as backup_errors
-from quorumvault.conformance.vault import HonestVault
-from quorumvault.conformance.wire import ok, problem
+from quorumvault_cli.backup import errors as backup_errors
 from quorumvault_engines.api import decode
 from tests.support.sdk import state
 from tests.support.sdk.client import Client, Killed

@@ -11,10 +11,10 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
+from chaos.conformance.vault import CLUSTER, SEATS
 from cluster.transport.certificates import create_authority, node_uri
 from quorumvault import Endpoint, Vault, errors
 from quorumvault._io.transport import PinnedNode
-from quorumvault.conformance.vault import CLUSTER, SEATS
 
 
 def certificate_of(node, own_id, seat):

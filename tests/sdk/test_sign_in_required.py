@@ -2,10 +2,10 @@
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import problem
 from quorumvault import SignInRequired, Unavailable
-from quorumvault.cli.backup import errors
-from quorumvault.conformance.vault import HonestVault
-from quorumvault.conformance.wire import problem
+from quorumvault_cli.backup import errors
 from tests.support.sdk.client import Client
 from tests.support.sdk.rust_core import PythonCore
 

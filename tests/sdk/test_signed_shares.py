@@ -9,10 +9,10 @@ import os
 
 import pytest
 
+from chaos.conformance.stand_ins import StandIns
+from chaos.conformance.vault import PREVIOUS_CLUSTER, SEATS, HonestVault, random_element
+from chaos.conformance.wire import Reply, problem
 from quorumvault import connection, errors
-from quorumvault.conformance.stand_ins import StandIns
-from quorumvault.conformance.vault import PREVIOUS_CLUSTER, SEATS, HonestVault, random_element
-from quorumvault.conformance.wire import Reply, problem
 from quorumvault_engines import identifiers
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.client import Client

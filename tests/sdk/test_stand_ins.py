@@ -14,10 +14,10 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.vault import SEATS, HonestVault
 from cluster.transport.certificates import create_authority
 from quorumvault import Endpoint, errors
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.vault import SEATS, HonestVault
 from quorumvault_engines._engines import ed25519_public_key, threshold_combine
 from tests.support.engines.sodium_client import add
 from tests.support.sdk.client import Client

@@ -9,9 +9,9 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.vault import SEATS, HonestVault
+from chaos.conformance.wire import ok, problem
 from quorumvault import errors
-from quorumvault.conformance.vault import SEATS, HonestVault
-from quorumvault.conformance.wire import ok, problem
 from tests.support.sdk.client import Client, Killed, restore
 from tests.support.sdk.story import Story
 

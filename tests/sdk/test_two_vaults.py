@@ -10,6 +10,7 @@ from uuid import uuid4
 import pytest
 from typer.testing import CliRunner
 
+from chaos.conformance.vault import CLUSTER, HonestVault
 from quorumvault import (
     AsyncVault,
     ConnectionFileError,
@@ -19,9 +20,8 @@ from quorumvault import (
     Vault,
     connection,
 )
-from quorumvault.cli import backup, cluster, record
-from quorumvault.cli.exits import Exit
-from quorumvault.conformance.vault import CLUSTER, HonestVault
+from quorumvault_cli import backup, cluster, record
+from quorumvault_cli.exits import Exit
 from tests.support.sdk.served_vault import Served
 
 OLD, NEW = "connection.json", "new/connection.json"

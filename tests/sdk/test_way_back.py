@@ -8,7 +8,7 @@ from importlib import import_module
 
 import pytest
 
-from quorumvault.conformance.vault import HonestVault
+from chaos.conformance.vault import HonestVault
 from tests.support.sdk import released_client
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.recoveries import KEY

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.conformance.vault import PREVIOUS_CLUSTER, HonestVault
 from quorumvault import errors
-from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.core_source import SOURCE
 from tests.support.sdk.recoveries import serve

@@ -17,7 +17,7 @@ from multiprocessing.connection import Connection, wait
 from subprocess import CompletedProcess
 from tempfile import TemporaryFile
 
-PROGRAM = "quorumvault.cli"
+PROGRAM = "quorumvault_cli"
 TIMEOUT_S = 120
 
 _SERVER = multiprocessing.get_context("forkserver")
@@ -26,7 +26,7 @@ _SERVER.set_forkserver_preload(
     [
         *("pydantic.type_adapter", "pydantic.types", "pytest", "rich.progress", "typer", "zxcvbn"),
         *(
-            "quorumvault.admin.create",
+            "quorumvault_admin.create",
             "node.main",
             "node.startup.start",
             "quorumvault.backup.client",

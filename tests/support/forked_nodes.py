@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryFile
 
-from quorumvault.local.python_process import QUORUMVAULT
+from chaos.local.python_process import QUORUMVAULT
 from tests.support import forked
 
 _start_interpreter = asyncio.create_subprocess_exec

@@ -3,8 +3,8 @@
 import json
 import sys
 
-from quorumvault.cli import hsm, passwords, terminal
-from quorumvault.cli.backup import prompts
+from quorumvault_cli import hsm, passwords, terminal
+from quorumvault_cli.backup import prompts
 
 
 def read_digits(source):

@@ -76,7 +76,7 @@ def test_a_backup_is_restored_on_a_new_phone_with_the_password_alone(
 
     def backup(home: str, *words: str) -> None:
         subprocess.run(
-            [sys.executable, "-m", "quorumvault.cli", "backup", *words],
+            [sys.executable, "-m", "quorumvault_cli", "backup", *words],
             env=os.environ | {"HOME": str(tmp_path / home)},
             stdin=subprocess.DEVNULL, capture_output=True, timeout=60, check=True,
         )  # fmt: skip

@@ -16,7 +16,7 @@ import jwt
 import pytest
 
 from quorumvault import Vault, WrongPassword
-from quorumvault.admin.site.tenant_tables import SIGN_IN_LIMITS
+from quorumvault_admin.site.tenant_tables import SIGN_IN_LIMITS
 from quorumvault_engines.events import parse_secret
 from tests.support import ROOT
 from tests.support.docs.pages import blocks

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.system
 
 MIB = 1 << 20
-BACKUP = [sys.executable, "-m", "quorumvault.cli", "backup"]
+BACKUP = [sys.executable, "-m", "quorumvault_cli", "backup"]
 PASSWORD = "canary Zugspitze quietly borrows umbrella"
 NAME = "canary-file-zerlina"
 

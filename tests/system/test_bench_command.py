@@ -5,7 +5,7 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.cli import app
+from quorumvault_cli import app
 
 pytestmark = pytest.mark.system
 

@@ -16,6 +16,7 @@ from chaos import faults as f
 from chaos.checkers import audit, judge
 from chaos.fault_text import describe
 from chaos.faults import Planned, kind
+from chaos.local.python_process import QUORUMVAULT
 from chaos.notation import read_schedule
 from chaos.page.document import as_html
 from chaos.process.disk import why_no_mount
@@ -23,7 +24,6 @@ from chaos.process.driver import ProcessDriver
 from chaos.report import RunReport, as_json, as_page, as_text
 from chaos.run import Run, RunPlan
 from chaos.scenarios import EVERYBODY, WHOLE
-from quorumvault.local.python_process import QUORUMVAULT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

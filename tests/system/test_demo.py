@@ -25,16 +25,16 @@ from typer.testing import CliRunner
 
 from cluster.transport.certificates import node_uri
 from quorumvault import Vault, connection, errors
-from quorumvault.admin.certs import key_pair
-from quorumvault.cli import app
-from quorumvault.cli.demo import _exec, folder
+from quorumvault_admin.certs import key_pair
+from quorumvault_cli import app
+from quorumvault_cli.demo import _exec, folder
 from tests.support import forked
 from tests.support.cluster.reissue import DAY, reissue
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
-DEMO = [sys.executable, "-m", "quorumvault.cli", "demo"]
+DEMO = [sys.executable, "-m", "quorumvault_cli", "demo"]
 
 
 def running_nodes() -> list[str]:

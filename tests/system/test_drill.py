@@ -13,11 +13,11 @@ from chaos.drill import run
 from chaos.drill.report import as_page, as_text
 from chaos.drill.vault import RunningVault
 from chaos.drill.verdict import MIN_CALLS
+from chaos.local.python_process import QUORUMVAULT
 from chaos.page.document import as_html
 from chaos.timeline import MIN_OUTAGE_MS, timeline_of
 from quorumvault import AsyncVault, connection
-from quorumvault.admin.errors import ConflictError
-from quorumvault.local.python_process import QUORUMVAULT
+from quorumvault_admin.errors import ConflictError
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.inputs.keys import private_pem
 from tests.support import forked

@@ -15,7 +15,7 @@ import pytest
 import requests
 
 from cluster.threads import REFUSED
-from quorumvault.admin.client import AdminClient
+from quorumvault_admin.client import AdminClient
 from tests.support import ROOT
 from tests.support.docs.duties_page import documented_duties
 from tests.support.node.issuer import Issuer
@@ -139,7 +139,7 @@ def test_a_node_names_a_refused_thread_and_needs_none_after_its_start(vault, pro
 
 @contextmanager
 def service(vault, folder, *words):
-    command = [sys.executable, "-m", "quorumvault.cli", *words, "--every", "1"]
+    command = [sys.executable, "-m", "quorumvault_cli", *words, "--every", "1"]
     command += ["--connection", vault.connection_file]
     environment, log = os.environ | HOOK | {"DUTY_FAULTS": str(folder)}, folder / "log"
     with (

@@ -16,7 +16,7 @@ import pytest
 
 from cluster.fatal import EXIT_FATAL
 from node.open_files import FILES_ARE_BACK, SETTLE_ROUNDS
-from quorumvault.admin.client import AdminClient
+from quorumvault_admin.client import AdminClient
 from stackctl.health import has_lost_files
 from tests.support import ROOT
 from tests.support.cluster.store_copy import StoreCopy

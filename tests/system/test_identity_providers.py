@@ -14,10 +14,10 @@ import pytest
 
 from node.config import node_toml
 from quorumvault import Denied, SignInRequired, Unavailable, Vault
-from quorumvault.admin.doctor import tenants
-from quorumvault.admin.probe.sign_in import COMMAND_S, SignIn, SignInResult, SignInStep
-from quorumvault.cli.token_command import TokenCommand, fetch_token
 from quorumvault.connection import load
+from quorumvault_admin.doctor import tenants
+from quorumvault_admin.probe.sign_in import COMMAND_S, SignIn, SignInResult, SignInStep
+from quorumvault_cli.token_command import TokenCommand, fetch_token
 from tests.support import ROOT
 from tests.support.system import identity_providers
 from tests.support.system.harness import vault5

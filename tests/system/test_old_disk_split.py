@@ -15,10 +15,10 @@ import aiohttp
 import pytest
 
 from chaos import witness
+from chaos.local.cluster import ProcessCluster
 from chaos.process import replacement, restore
 from cluster.membership.cluster_file import load
 from quorumvault.errors import RollbackDetected
-from quorumvault.local.cluster import ProcessCluster
 from tests.support.waiting import wait_until
 from tools.restore_drill.users import Users, key_of, password_of
 

@@ -127,7 +127,7 @@ def test_a_drained_node_keeps_running_and_the_others_serve(admin: AdminSession):
     other = next(node for node in vault.ids if node != leader)
     said = subprocess.run(
         [
-            *(sys.executable, "-m", "quorumvault.cli", "node", "drain", str(leader)),
+            *(sys.executable, "-m", "quorumvault_cli", "node", "drain", str(leader)),
             *("--connection", str(vault.connection_file)),
         ],
         capture_output=True,

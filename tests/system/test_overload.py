@@ -9,9 +9,9 @@ import aiohttp
 import pytest
 
 from chaos.bench import load
+from chaos.local.cluster import ProcessCluster, answers
 from chaos.process.slow_hsm import SlowHsm
 from quorumvault import AsyncVault, Unavailable, WrongPassword
-from quorumvault.local.cluster import ProcessCluster, answers
 from tests.support.waiting import until
 from tools.bench.builds import Build, balance_leaders
 from tools.bench.devices import Devices

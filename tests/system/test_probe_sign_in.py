@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from prometheus_client import generate_latest
 
 from quorumvault import Vault
-from quorumvault.admin.probe.exporter import ProbeMetrics
-from quorumvault.admin.probe.sign_in import COMMAND_S, ROUND_S, SignIn
-from quorumvault.cli.token_command import TokenCommand, fetch_token
 from quorumvault.connection import load
+from quorumvault_admin.probe.exporter import ProbeMetrics
+from quorumvault_admin.probe.sign_in import COMMAND_S, ROUND_S, SignIn
+from quorumvault_cli.token_command import TokenCommand, fetch_token
 from tests.support.deploy.traffic import ACCEPTED, GUESSES
 from tests.system.test_call_counts import counters
 

@@ -19,6 +19,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from chaos.local.cluster import ProcessCluster
+from chaos.local.cluster import run as run_program
+from chaos.local.python_process import QUORUMVAULT
 from chaos.process import replacement, restore
 from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
@@ -30,15 +33,12 @@ from node.monitoring.metrics import Metrics
 from node.vault_backup.calls import Newest, Stored
 from node.vault_backup.last_stored import LastStored
 from quorumvault import Locked, NotRegistered, Tampered, Vault, WrongPassword
-from quorumvault.cli.exits import Exit, Failure
-from quorumvault.local.cluster import ProcessCluster, ProcessNode
-from quorumvault.local.cluster import run as run_program
+from quorumvault_cli.exits import Exit, Failure
 from tests.support.deploy import customers
 from tests.support.deploy.customers import crowd
 from tests.support.life.operations import vault_of_release
 from tests.support.releases import COMMITS, LATEST, since
 from tests.support.system.released_vault import (
-    PROGRAM,
     ReleasedVault,
     command,
     facts_of,
@@ -127,7 +127,7 @@ async def test_the_released_vault_serves_before_and_after_a_finalize_with_crashe
         for number, left in {1: (1, 7), 2: (5, 7)}.items():
             assert await nodes[number].process.wait() == -signal.SIGKILL
             assert nodes[number].stored() == left
-            nodes[number].program = PROGRAM
+            nodes[number].program = QUORUMVAULT
 
         await vault.start([1, 2])
         assert (await finalize(vault))["changed"] == [1]
@@ -205,14 +205,10 @@ def check_backups_continue(root: Path) -> None:
         assert stored["ended_nodes"] == [1, 2, 3, 4, 6]
 
 
-def use_build(node: ProcessNode, build: Build) -> None:
-    node.environment |= build.environment() | {"SOFTHSM2_CONF": node.environment["SOFTHSM2_CONF"]}
-
-
 async def run_build(vault: ProcessCluster, build: Build, numbers: list[int]) -> None:
     await vault.kill(*vault.nodes)
     for node in vault.nodes.values():
-        use_build(node, build)
+        build.install_on(node)
     await vault.start(numbers)
 
 
@@ -294,7 +290,7 @@ async def test_a_rolling_upgrade_and_its_rollback_fail_no_call_and_keep_every_co
             for build in (new, old):
                 for number, node in vault.nodes.items():
                     await vault.terminate(number)
-                    use_build(node, build)
+                    build.install_on(node)
                     await vault.start([number])
                     await asyncio.gather(new_sdks.served(), old_sdks_served())
         assert all(node.converted() for node in vault.nodes.values())
@@ -305,7 +301,7 @@ async def keys_from_doctor(vault: ProcessCluster, *options: str) -> list[str]:
     """Each site's key, by seat. Other checks may fail on a test machine, but not this one."""
     keys = []
     for node in sorted(vault.nodes.values(), key=lambda each: each.entry.seat):
-        argv = [*PROGRAM, "doctor", "--config", str(node.config), "-o", "json", *options]
+        argv = [*node.program, "doctor", "--config", str(node.config), "-o", "json", *options]
         findings = json.loads(await run_program(argv, node.environment, "doctor", (0, 2, 4)))
         (finding,) = (each for each in findings["findings"] if each["check"] == "signing key")
         assert finding["level"] == "ok", finding

@@ -367,7 +367,7 @@ def test_log_level_and_limits_change_and_other_settings_need_a_restart(admin: Re
 def test_the_node_and_the_command_show_the_same_configuration(admin: Reloaded):
     shown = subprocess.run(
         [
-            *(sys.executable, "-m", "quorumvault.cli", "config", "show", "--effective"),
+            *(sys.executable, "-m", "quorumvault_cli", "config", "show", "--effective"),
             *("--config", str(admin.node.config), "-o", "json"),
         ],
         capture_output=True,

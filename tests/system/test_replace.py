@@ -11,8 +11,8 @@ import pytest
 
 from chaos import witness
 from chaos.clients.client import Endpoints
+from chaos.local.cluster import ProcessNode
 from chaos.process import replacement
-from quorumvault.local.cluster import ProcessNode
 from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Account, Guess
 from tests.support.system.background_load import Load

@@ -7,9 +7,9 @@ import json
 
 import pytest
 
+from chaos.local.cluster import ClusterError, run
+from chaos.local.python_process import QUORUMVAULT
 from chaos.process import replacement, restore
-from quorumvault.local.cluster import ClusterError, run
-from quorumvault.local.python_process import QUORUMVAULT
 from tools.restore_drill.drill import running
 
 pytestmark = pytest.mark.slow

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from chaos.process import replacement
 from cluster.membership.cluster_file import next_id, replaced
 from cluster.transport.certificates import client_context
-from quorumvault.admin import https
-from quorumvault.admin.certs import key_pair
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.directory import load, save_directory
-from quorumvault.admin.doctor import gather_online
-from quorumvault.admin.members import new_node
+from quorumvault_admin import https
+from quorumvault_admin.certs import key_pair
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.directory import load, save_directory
+from quorumvault_admin.doctor import gather_online
+from quorumvault_admin.members import new_node
 from tests.support.admin.external_ca import ExternalCa, age
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked

@@ -54,7 +54,7 @@ def run(vault, command):
     }
     ours = {"s3://bucket/vault": "backups", "probe.key": "tenant/private.pem"}
     program, *words = (str(vault.root / ours[each]) if each in ours else each for each in command)
-    module = "quorumvault.cli.local" if program == "quorumvault-local" else forked.PROGRAM
+    module = "quorumvault_cli.local" if program == "quorumvault-local" else forked.PROGRAM
     return forked.run(words, variables, module=module)
 
 

@@ -18,9 +18,9 @@ from cluster.vault_backup.document import new_id, node_of
 from cluster.vault_backup.shard_file import HEAD_BYTES
 from node.vault_backup.calls import BY_PATH, Compare, Compared
 from node.vault_backup.last_stored import FILE_NAME
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.vault_backup.repository import Repository
 from quorumvault.storage.client import Storage
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.vault_backup.repository import Repository
 from tests.support.admin.vault_backup_kit import result_of
 from tests.support.system.accounts import Account
 from tests.support.system.membership import until_linked
@@ -115,7 +115,7 @@ def test_a_node_takes_the_longest_head_of_a_shard_file(shared_vault, repository)
 def test_the_service_waits_for_its_storage_and_ends_cleanly(shared_vault, repository, tmp_path):
     folder, log = repository.storage.folder, tmp_path / "log"
     folder.write_text("a file in place of the folder")
-    command = [sys.executable, "-m", "quorumvault.cli", "cluster", "backup", folder, "--service"]
+    command = [sys.executable, "-m", "quorumvault_cli", "cluster", "backup", folder, "--service"]
     command += ["--every", "1", "--ended-every", "1", "--connection", shared_vault.connection_file]
     with log.open("w") as out, subprocess.Popen(command, stdout=out, stderr=out) as service:
         try:
@@ -132,7 +132,7 @@ def test_the_service_waits_for_its_storage_and_ends_cleanly(shared_vault, reposi
 @pytest.mark.usefixtures("_forget_the_loss")
 def test_the_service_at_once_replaces_backups_that_were_deleted(shared_vault, repository, tmp_path):
     folder, log = repository.storage.folder, tmp_path / "log"
-    command = [sys.executable, "-m", "quorumvault.cli", "cluster", "backup", folder, "--service"]
+    command = [sys.executable, "-m", "quorumvault_cli", "cluster", "backup", folder, "--service"]
     command += ["--ended-every", "1", "--connection", shared_vault.connection_file]
     with log.open("w") as out, subprocess.Popen(command, stdout=out, stderr=out) as service:
         try:

@@ -9,8 +9,8 @@ from contextlib import closing
 
 import pytest
 
+from chaos.local.cluster import QUORUMVAULT, ClusterError, ProcessCluster, run
 from quorumvault import Vault
-from quorumvault.local.cluster import QUORUMVAULT, ClusterError, ProcessCluster, run
 from tests.support.hsm import other_modules
 from tests.support.hsm.yubihsm_device import PIN, YubiHsm
 

@@ -11,7 +11,7 @@ import requests
 from prometheus_client.parser import text_string_to_metric_families
 
 from node.audit.lines import decode_line
-from quorumvault.admin.client import AdminClient
+from quorumvault_admin.client import AdminClient
 from tests.support.admin.vault_backup_kit import result_of
 from tests.support.system.accounts import Account
 from tests.support.system.harness import vault5

@@ -25,7 +25,7 @@ from chaos.process.clock import WallClock
 from cluster.transport import certificates
 from cluster.vault_backup.document import time_of
 from quorumvault import Vault
-from quorumvault.admin.site import site_file
+from quorumvault_admin.site import site_file
 from tests.support import forked
 from tests.support.abilities import needs_root
 from tests.support.admin.lost_vault import dead_address

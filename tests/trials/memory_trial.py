@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from chaos.bench import load
+from chaos.local.cluster import ProcessCluster
 from chaos.plain_session import PlainSession
-from quorumvault.local.cluster import ProcessCluster
 
 CALLS, STEPS, AT_ONCE, ACCOUNTS = 100_000, 20, 64, 2_500
 

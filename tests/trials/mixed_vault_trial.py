@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from chaos.local.cluster import ClusterError, ProcessCluster, ProcessNode, run
 from quorumvault import Vault, WrongPassword
-from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode, run
 from tests.support.hsm.other_modules import SOFTHSM, VendorModule, nss_token
 
 DEVICES = {1: "softhsm", 2: "nss", 3: "cloudhsm", 4: "nshield", 5: "luna"}
@@ -29,7 +29,7 @@ def say(text: str) -> None:
 
 async def hsm_command(node: ProcessNode, *arguments: object) -> None:
     token = ["--token-label", f"seat-{node.id}", "--pin-file", node.folder / "pin"]
-    argv = [sys.executable, "-m", "quorumvault.cli", "hsm", *arguments, *token]
+    argv = [sys.executable, "-m", "quorumvault_cli", "hsm", *arguments, *token]
     await run(list(map(str, argv)), node.environment, f"hsm {arguments[0]}")
 
 

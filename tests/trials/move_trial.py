@@ -28,7 +28,7 @@ with claimed.closing:
 COMPACT = """
 import pathlib, sys
 from node.startup.compaction import compact
-from quorumvault.admin.restore.node import read_config
+from quorumvault_admin.restore.node import read_config
 compact(*read_config(pathlib.Path(sys.argv[1])), print)
 """
 

@@ -13,8 +13,8 @@ import time
 
 import pytest
 
-from quorumvault.admin import https
-from quorumvault.admin.client import AdminClient
+from quorumvault_admin import https
+from quorumvault_admin.client import AdminClient
 from tests.support import ROOT
 from tests.support.admin.external_ca import age
 from tests.support.cluster.link_mesh import free_ports

@@ -15,6 +15,7 @@ from contextlib import suppress
 import pytest
 
 from chaos.bench.load import KEY, PASSWORD, Accounts
+from chaos.local.cluster import ProcessCluster
 from chaos.plain_phone import session_for
 from chaos.plain_session import RequestFailedError
 from chaos.process import replacement, restore
@@ -24,10 +25,9 @@ from node.config.schema import DEFAULT_MAP_BYTES
 from node.monitoring.capacity import WARNING_SHARE
 from node.monitoring.status_report import StatusReport
 from quorumvault import connection
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.vault_backup.repository import Repository
-from quorumvault.local.cluster import ProcessCluster
 from quorumvault.storage.client import Storage
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.vault_backup.repository import Repository
 from tests.support import ROOT
 from tests.support.system import scaled_down
 from tests.support.system.scaled_down import FACTOR
@@ -47,7 +47,7 @@ async def cluster(tmp_path, monkeypatch):
     start = asyncio.create_subprocess_exec
 
     async def start_scaled_down(*argv, **options):
-        words = [scaled_down.__name__ if each == "quorumvault.cli" else each for each in argv]
+        words = [scaled_down.__name__ if each == "quorumvault_cli" else each for each in argv]
         return await start(*words, cwd=ROOT, **options)
 
     monkeypatch.setattr(asyncio, "create_subprocess_exec", start_scaled_down)

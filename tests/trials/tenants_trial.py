@@ -23,11 +23,11 @@ from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from jwt.algorithms import OKPAlgorithm
 
+from chaos.local.cluster import ProcessCluster
 from node.api.key_sets import FETCH_S, PAUSE_S, REFRESH_S
 from node.delivery.webhooks import SAVE_S
 from quorumvault import AsyncVault
-from quorumvault.admin.create import write_private
-from quorumvault.local.cluster import ProcessCluster
+from quorumvault_admin.create import write_private
 from tests.support.node.receiver import SECRET
 from tests.support.waiting import until
 

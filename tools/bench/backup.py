@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from chaos.bench.load import BenchError
-from quorumvault.local import python_process
+from chaos.local import python_process
 from quorumvault.storage.page_cache import drop_cache
 from tools.bench import backup_link
 from tools.bench.messenger_data import MESSAGES_PER_MIB, Messenger

@@ -126,7 +126,7 @@ async def _measure(build: Build, protocol: str, place: Path, mib: int) -> list[C
             raise BenchError(f"{protocol}: {said.decode(errors='replace')}")
         return Cost(time.perf_counter() - began, link.requests - before)
 
-    backup = (build.python, "-m", "quorumvault.cli", "backup")
+    backup = (*build.program, "backup")
     async with _rclone(protocol, place / "server") as port:
         link = Link(port)
         async with await asyncio.start_server(link.serve, _HOST, 0) as proxy:

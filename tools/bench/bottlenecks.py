@@ -10,9 +10,9 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Final, assert_never
 
 from chaos.bench.nodes import Nodes
+from chaos.local.workers import processes_of
 from chaos.process import disk_shim
 from chaos.process.slow_hsm import SlowHsm
-from quorumvault.local.workers import processes_of
 from tools.bench import cpu_quota
 
 if TYPE_CHECKING:

@@ -10,18 +10,21 @@ import signal
 import subprocess
 import sys
 import time
+import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from chaos.bench.load import BenchError
-from quorumvault.admin import leaders
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.errors import AdminError
+from quorumvault_admin import leaders
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.errors import AdminError
 from quorumvault_engines import _engines
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
+
+    from chaos.local.cluster import ProcessNode
 
 CHECKOUT: Final = Path(__file__).parents[2]
 INTERFACE: Final = "quorumvault_engines/_engines.pyi"
@@ -69,6 +72,20 @@ class Build:
         theirs.with_name("COMMIT").write_bytes(commit.stdout)
         return cls(source=folder)
 
+    @property
+    def program(self) -> tuple[str, ...]:
+        """The command that runs its `quorumvault`."""
+        if self.source is None:
+            return str(self.python), str(self.python.with_name("quorumvault"))
+        project = tomllib.loads((self.source / "pyproject.toml").read_text())["project"]
+        return str(self.python), "-m", project["scripts"]["quorumvault"].partition(":")[0]
+
+    def install_on(self, node: ProcessNode) -> None:
+        """Have the node run this build from its next start."""
+        token = {"SOFTHSM2_CONF": node.environment["SOFTHSM2_CONF"]}
+        node.program = self.program
+        node.environment |= self.environment() | token
+
     def environment(self) -> dict[str, str]:
         """The variables for its processes, which then import nothing from the current folder."""
         kept = {k: v for k, v in os.environ.items() if not k.startswith("QUORUMVAULT_")}
@@ -88,7 +105,7 @@ class Build:
         if workers > 1:
             environment["QUORUMVAULT_WORKERS"] = str(workers)
         argv = [
-            str(self.python), "-m", "quorumvault.cli", "demo", "--root", str(root), *options,
+            *self.program, "demo", "--root", str(root), *options,
             "--exec", "echo ready && cat",  # ends with its input, even if this process is killed
         ]  # fmt: skip
         with (

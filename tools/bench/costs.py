@@ -17,7 +17,7 @@ from chaos.bench.load import BenchError, Tally
 from chaos.bench.measure import observe
 from chaos.bench.nodes import Nodes
 from chaos.bench.report import WORK, objections
-from quorumvault.local.workers import processes_of
+from chaos.local.workers import processes_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from chaos.bench.load import KEY, PASSWORD, Accounts, BenchError
+from chaos.local.python_process import spawn_context
+from chaos.sealing import seal_backup_key, seal_proof_seed
 from cluster import schema, state_hash
 from cluster.membership import cluster_file
 from cluster.membership.config import ClusterConfig
@@ -37,9 +39,7 @@ from hsm.prf import AKE_KEY_MESSAGE, DERIVED_KEY_BYTES, RECORD_KEY_MESSAGE, prf,
 from hsm.provisioning import with_token
 from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
-from quorumvault._protocol.sealing import seal_backup_key, seal_proof_seed
-from quorumvault.admin.seats import seat_of
-from quorumvault.local.python_process import spawn_context
+from quorumvault_admin.seats import seat_of
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.encoding import u32
 
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from uuid import UUID
 
-    from quorumvault.local.cluster import ProcessCluster, ProcessNode
+    from chaos.local.cluster import ProcessCluster, ProcessNode
 
 ID_RANGES: Final = 256
 """The ids are made in order of their first byte."""

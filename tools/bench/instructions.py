@@ -18,7 +18,7 @@ from typing import Final
 
 from chaos.bench.load import BenchError
 from chaos.bench.nodes import has_pgo
-from quorumvault.local.python_process import PYTHON
+from chaos.local.python_process import PYTHON
 
 BASELINES: Final = Path(__file__).with_name("instructions.json")
 TOLERANCE: Final = 0.10

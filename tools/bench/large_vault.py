@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from chaos.bench.load import Accounts, BenchError
+from chaos.local.cluster import ProcessCluster
+from chaos.local.reopening import reopen
 from cluster.membership import cluster_file
 from cluster.storage.format import DATA_FILE
-from quorumvault.local.cluster import ProcessCluster
-from quorumvault.local.reopening import reopen
 from tools.bench.fill import fill
 
 if TYPE_CHECKING:

@@ -16,10 +16,10 @@ from urllib.parse import urlsplit
 import typer
 
 from chaos.bench.load import BenchError
+from chaos.local.cluster import ClusterError, run
+from chaos.local.wan import DATA_CENTERS, Proxy, Wan, round_trip_ms
 from quorumvault import AsyncVault, VaultError
 from quorumvault._demo_control import DemoError, ask
-from quorumvault.local.cluster import ClusterError, run
-from quorumvault.local.wan import DATA_CENTERS, Proxy, Wan, round_trip_ms
 from quorumvault_engines._engines import opaque_registration_finish, opaque_registration_start
 from tools.bench.builds import Build, balance_leaders, clean_up_when_terminated
 from tools.bench.phone import SETTLE_S

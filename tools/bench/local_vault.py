@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
@@ -16,10 +16,11 @@ from chaos.bench.load import BenchError
 from chaos.bench.measure import measure_logins, measure_registrations
 from chaos.bench.nodes import Nodes
 from chaos.bench.report import Run, ratio, report_of
+from chaos.local.cluster import SEATS, ClusterError
 from cluster.limits import ERASE_AFTER_START_NS, SECOND
-from quorumvault.local.cluster import SEATS
+from tools import failover
 from tools.bench import costs
-from tools.bench.builds import CHECKOUT, Build, balance_leaders
+from tools.bench.builds import Build, balance_leaders
 from tools.bench.devices import CALLS, DeviceRun, Devices, measure_call
 from tools.bench.overload import OverloadRun
 
@@ -118,18 +119,12 @@ class LocalVault:
         return run
 
     def measure_failover(self) -> dict[str, VaultRun]:
-        """Run tools/failover.py with the build's code, on a vault of its own; raises BenchError."""
-        build = self._variant.build
-        argv = [
-            str(build.python),
-            "-P",
-            str(CHECKOUT / "tools/failover.py"),
-            f"--rounds={FAILOVERS}",
-        ]
-        ended = subprocess.run(argv, env=build.environment(), capture_output=True, check=False)
-        if ended.returncode:
-            raise BenchError(f"tools.failover failed:\n{ended.stderr.decode(errors='replace')}")
-        return {"failover": msgspec.json.decode(ended.stdout, type=FailoverRun)}
+        """Kill leaders in a vault of its own, whose nodes run the build; raises BenchError."""
+        try:
+            figures = asyncio.run(failover.measure("world", FAILOVERS, 1, self._variant.build))
+        except (ClusterError, TimeoutError) as error:
+            raise BenchError(f"the failover could not be measured: {error}") from error
+        return {"failover": msgspec.convert(figures, FailoverRun)}
 
     def report(self) -> BenchReport:
         """The runs so far, as `quorumvault bench` reports them."""

@@ -19,8 +19,8 @@ from msgspec import Struct
 from chaos.bench.cpu import CpuMeter
 from chaos.bench.load import BenchError, Load, repeat
 from chaos.bench.report import objections, ratio
+from chaos.local.cluster import POLL_S, READY_TIMEOUT_S, SEATS, PortBlock, answers
 from node.hardening import TLS_BUFFER_BYTES
-from quorumvault.local.cluster import POLL_S, READY_TIMEOUT_S, SEATS, PortBlock, answers
 
 MEMBERS: Final = range(1, SEATS + 1)
 Client = Callable[[], Awaitable[object]]

@@ -32,7 +32,7 @@ T = TypeVar("T")
 class DistantLoop(asyncio.SelectorEventLoop):
     """An event loop in which a TCP handshake takes the round trip to its node.
 
-    A proxy of `quorumvault.local.wan` accepts at once, so any node could win a race of connections.
+    A proxy of `chaos.local.wan` accepts at once, so any node could win a race of connections.
     The proxy holds the first bytes until one round trip after it has accepted. The wait here runs
     during that same time, and is therefore not counted twice.
     """

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from quorumvault.local.forwarder import CHUNK_BYTES, copy_stream
+from chaos.local.forwarder import CHUNK_BYTES, copy_stream
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -21,16 +21,16 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from chaos.bench.cpu import process_cpu_s
 from chaos.bench.load import BenchError, Phones
+from chaos.local.cluster import ClusterError
 from chaos.plain_session import RequestFailedError
 from chaos.process import restore
-from quorumvault.local.cluster import ClusterError
 from tools.bench.builds import Build, clean_up_when_terminated
 from tools.bench.large_vault import WAIT_S, Vault, anonymous_mib, say, start
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from quorumvault.local.cluster import ProcessCluster, ProcessNode
+    from chaos.local.cluster import ProcessCluster, ProcessNode
 
 LOGINS_BETWEEN_BACKUPS: Final = 200
 MEMORY_POLL_S: Final = 0.02
@@ -97,7 +97,7 @@ async def restore_and_start(vault: Vault, build: Build, workers: int, title: str
     cluster = vault.cluster
     node = next(iter(cluster.nodes.values()))
     node.set_workers(workers)
-    program = [str(build.python), "-m", "quorumvault.cli"]
+    program = build.program
     environment = build.environment() | {"SOFTHSM2_CONF": node.environment["SOFTHSM2_CONF"]}
     load = [*program, "node", "restore", f"--config={node.config}", f"--from={_storage(cluster)}"]
     with _undone(node):

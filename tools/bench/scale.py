@@ -20,10 +20,10 @@ import aiohttp
 from chaos.bench.cpu import CpuMeter, CpuUse
 from chaos.bench.load import BenchError, Load, Phones, Tally
 from chaos.bench.measure import measure_logins
+from chaos.local.cluster import SEATS, ClusterError, ProcessCluster
 from chaos.plain_session import RequestFailedError
 from chaos.process import replacement
-from quorumvault.admin.client import AdminClient
-from quorumvault.local.cluster import SEATS, ClusterError, ProcessCluster
+from quorumvault_admin.client import AdminClient
 from tools.bench.builds import Build, clean_up_when_terminated
 from tools.bench.large_vault import WAIT_S, Vault, anonymous_mib, say, start, store_bytes
 from tools.bench.restore import lose_vault, restore_and_start

@@ -19,7 +19,7 @@ from cluster.state_machine import ledger, restore
 from cluster.state_machine import record as records
 from cluster.types import InvariantError, NodeId, Seat, ShardId
 from cluster.workers import WorkerSlot
-from quorumvault.admin.restore.records import RestoreSource, restored_pieces
+from quorumvault_admin.restore.records import RestoreSource, restored_pieces
 from quorumvault_engines._engines import Pairs
 from tools.guess_search.bounds import SEATS, THRESHOLD
 from tools.guess_search.explorer import CounterexampleError

@@ -8,9 +8,9 @@ import sys
 import tempfile
 from pathlib import Path
 
+from chaos.local.cluster import ClusterError
 from cluster.membership.cluster_file import MAX_SHARDS
 from quorumvault.errors import VaultError
-from quorumvault.local.cluster import ClusterError
 from tools.restore_drill import slowdown
 from tools.restore_drill.drill import running
 

@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Final
 import aiohttp
 
 from chaos import witness
+from chaos.local.cluster import ProcessCluster, answers
 from chaos.process import restore
 from cluster.types import EPOCH_SPAN
-from quorumvault.local.cluster import ProcessCluster, answers
 from tools.restore_drill.users import PATIENCE_S, POLL_S, Load, Users, for_all, key_of, password_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Sequence
     from pathlib import Path
 
-    from quorumvault.local.cluster import ProcessNode
+    from chaos.local.cluster import ProcessNode
 
 LIMIT: Final = 10
 AFTER_RESTORE: Final = 3

@@ -10,8 +10,8 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
+from chaos.local.python_process import spawn_context
 from chaos.process import restore
-from quorumvault.local.python_process import spawn_context
 from tools.restore_drill.users import Load
 
 if TYPE_CHECKING:

@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING, Final
 import aiohttp
 from aiohttp import web
 
+from chaos.local import pages
+from chaos.local.cluster import ClusterError, ProcessCluster
 from clients.example.server import site
 from clients.example.server.back_end import BackEnd, User
 from clients.example.server.data_centers import DataCenters
 from clients.example.server.tokens import TokenSigner
-from quorumvault.local import pages
-from quorumvault.local.cluster import ClusterError, ProcessCluster
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:

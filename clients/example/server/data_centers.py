@@ -19,7 +19,7 @@ from clients.example.server.site import read_json
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from quorumvault.local.cluster import ProcessCluster, ProcessNode
+    from chaos.local.cluster import ProcessCluster, ProcessNode
 
 ANSWER_TIMEOUT: Final = aiohttp.ClientTimeout(total=1.5)
 """Without a majority a node waits for one, and the page should not wait with it."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 from aiohttp import web
 
-from quorumvault.local import pages
+from chaos.local import pages
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

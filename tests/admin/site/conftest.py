@@ -6,8 +6,8 @@ import pytest
 
 from node.monitoring.judge import judge
 from node.monitoring.verdict import NodeLocation
-from quorumvault.admin import quorum
-from quorumvault.admin.site import compose, debian, listeners
+from quorumvault_admin import quorum
+from quorumvault_admin.site import compose, debian, listeners
 from tests.support.deploy.site_folders import USER, Machine, compose_host, create
 from tests.support.node.five_reports import five
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from node.monitoring.verdict import Silent
-from quorumvault.admin.errors import AdminError, ConflictError, DegradedError, NoQuorumError
-from quorumvault.admin.site import debian, hand_out, installed, requests, site_file
-from quorumvault.admin.site.apply import Apply, Options
-from quorumvault.admin.site.erase import erase
+from quorumvault_admin.errors import AdminError, ConflictError, DegradedError, NoQuorumError
+from quorumvault_admin.site import debian, hand_out, installed, requests, site_file
+from quorumvault_admin.site.apply import Apply, Options
+from quorumvault_admin.site.erase import erase
 from tests.support.abilities import needs_root
 from tests.support.deploy import restart_cases
 from tests.support.deploy.site_folders import (

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.admin.errors import IncompleteError
-from quorumvault.admin.site import backup_copy
-from quorumvault.admin.site.erase import erase
+from quorumvault_admin.errors import IncompleteError
+from quorumvault_admin.site import backup_copy
+from quorumvault_admin.site.erase import erase
 from tests.support.abilities import mount
 from tests.support.deploy.site_folders import (
     compose_host,

@@ -10,8 +10,8 @@ from cryptography import x509
 
 from node.config.tls_files import hosts
 from quorumvault import connection
-from quorumvault.admin.certs import key_pair
-from quorumvault.admin.site import hand_out, site_file
+from quorumvault_admin.certs import key_pair
+from quorumvault_admin.site import hand_out, site_file
 from quorumvault_engines.inputs import InputError
 from tests.support.deploy.site_folders import (
     CA_KEY,

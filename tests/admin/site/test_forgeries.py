@@ -9,14 +9,14 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
 
-from quorumvault.admin.directory import load
-from quorumvault.admin.errors import AdminError
-from quorumvault.admin.site import hand_out, requests, site_file
-from quorumvault.admin.site.apply import compare, plan_files
-from quorumvault.admin.site.host import Host
-from quorumvault.admin.site.installed import Identity
-from quorumvault.admin.site.site_file import SiteFile
-from quorumvault.cli import terminal
+from quorumvault_admin.directory import load
+from quorumvault_admin.errors import AdminError
+from quorumvault_admin.site import hand_out, requests, site_file
+from quorumvault_admin.site.apply import compare, plan_files
+from quorumvault_admin.site.host import Host
+from quorumvault_admin.site.installed import Identity
+from quorumvault_admin.site.site_file import SiteFile
+from quorumvault_cli import terminal
 from quorumvault_engines.inputs import InputError
 from tests.support.deploy.site_folders import CA_KEY, VAULT, command, file_of, files, forged
 

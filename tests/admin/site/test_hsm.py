@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.admin.errors import ConflictError, InvalidInputError
-from quorumvault.admin.site import debian, site_file
-from quorumvault.admin.site.apply import Apply, Options
-from quorumvault.admin.site.host import SOFTHSM, hsm_module
-from quorumvault.cli import site, terminal
-from quorumvault.cli.exits import Exit
+from quorumvault_admin.errors import ConflictError, InvalidInputError
+from quorumvault_admin.site import debian, site_file
+from quorumvault_admin.site.apply import Apply, Options
+from quorumvault_admin.site.host import SOFTHSM, hsm_module
+from quorumvault_cli import site, terminal
+from quorumvault_cli.exits import Exit
 from tests.support.deploy.site_folders import (
     command,
     compose_host,

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.membership.cluster_file import NodeEntry
 from cluster.transport.listening import ALL_IPV4
-from quorumvault.admin.members import new_node
+from quorumvault_admin.members import new_node
 from stackctl.docker import compose_program
 from tests.support.deploy.compose_stack import ENVIRONMENT
 from tests.support.deploy.site_folders import (

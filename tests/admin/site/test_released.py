@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from quorumvault.admin.directory import load
-from quorumvault.admin.errors import ConflictError
-from quorumvault.admin.site import hand_out, installed, requests, site_file
+from quorumvault_admin.directory import load
+from quorumvault_admin.errors import ConflictError
+from quorumvault_admin.site import hand_out, installed, requests, site_file
 from tests.support.deploy.site_folders import (
     CA_KEY,
     VAULT,

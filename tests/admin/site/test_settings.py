@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorumvault.admin import local_node
-from quorumvault.admin.errors import AdminError, DegradedError
-from quorumvault.admin.site import compose, debian, listeners
-from quorumvault.admin.site.apply import Apply, Options
-from quorumvault.admin.site.compose_view import ComposeView
-from quorumvault.admin.site.host import NODE_LISTENERS, Listener
+from quorumvault_admin import local_node
+from quorumvault_admin.errors import AdminError, DegradedError
+from quorumvault_admin.site import compose, debian, listeners
+from quorumvault_admin.site.apply import Apply, Options
+from quorumvault_admin.site.compose_view import ComposeView
+from quorumvault_admin.site.host import NODE_LISTENERS, Listener
 from tests.support.deploy.compose_stack import ENVIRONMENT
 from tests.support.deploy.site_folders import USER, compose_host, debian_host, file_of, files
 

@@ -10,9 +10,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
 from node.config.tenants import SignInLimits, TenantTable, resolve_tenants
-from quorumvault.admin.errors import AdminError, InvalidInputError
-from quorumvault.admin.site import hand_out, site_file, tenant_tables
-from quorumvault.admin.site.apply import Apply, Options
+from quorumvault_admin.errors import AdminError, InvalidInputError
+from quorumvault_admin.site import hand_out, site_file, tenant_tables
+from quorumvault_admin.site.apply import Apply, Options
 from quorumvault_engines.inputs.keys import read_private_key, read_public_key
 from tests.support.deploy.site_folders import (
     VAULT,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorumvault.cli.exits import Exit
+from quorumvault_cli.exits import Exit
 from tests.support.backup.phones import PASSWORD
 from tests.support.terminal import Terminal
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from quorumvault.backup import Backup, Cancelled
-from quorumvault.cli.exits import Exit
+from quorumvault_cli.exits import Exit
 from tests.support.backup.mishaps import Watch
 
 ALL = ["Docs/a.tmp", "Docs/letter", "Docs/private/diary"]

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from quorumvault.backup.errors import StorageError
-from quorumvault.cli.backup import session
-from quorumvault.cli.backup.options import BackupOptions
-from quorumvault.cli.backup.saved_settings import Settings
-from quorumvault.cli.exits import Exit
 from quorumvault.storage.urls import parse_url
+from quorumvault_cli.backup import session
+from quorumvault_cli.backup.options import BackupOptions
+from quorumvault_cli.backup.saved_settings import Settings
+from quorumvault_cli.exits import Exit
 from tests.support.backup.damage_kit import files_in
 from tests.support.backup.phones import PASSWORD
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from quorumvault.backup.errors import StorageError
-from quorumvault.cli.backup import prompts, saved_settings, session
-from quorumvault.cli.exits import Exit
 from quorumvault.storage.urls import absolute_url, parse_url, same_storage
+from quorumvault_cli.backup import prompts, saved_settings, session
+from quorumvault_cli.exits import Exit
 
 
 @pytest.mark.parametrize(

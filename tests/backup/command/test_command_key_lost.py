@@ -7,7 +7,7 @@ from typing import get_args
 import pytest
 
 from quorumvault.backup.key import lock_state
-from quorumvault.cli.exits import Exit
+from quorumvault_cli.exits import Exit
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD
 from tests.support.sdk.client import restore
 

@@ -14,12 +14,12 @@ from typer.testing import CliRunner
 from quorumvault import connection
 from quorumvault.backup import Backup
 from quorumvault.backup.errors import StorageDenied
-from quorumvault.cli import record, token_command
-from quorumvault.cli.backup import last_run
-from quorumvault.cli.exits import Exit
-from quorumvault.cli.token_command import CommandTokens, TokenCommand
 from quorumvault.errors import Denied
 from quorumvault.storage.client import Storage
+from quorumvault_cli import record, token_command
+from quorumvault_cli.backup import last_run
+from quorumvault_cli.exits import Exit
+from quorumvault_cli.token_command import CommandTokens, TokenCommand
 from tests.support.abilities import needs_root
 
 JWT = "secret.secret.secret"

@@ -11,7 +11,7 @@ import pytest
 from quorumvault.backup.format.entries import MAX_DEPTH
 from quorumvault.backup.key import profile_storage
 from quorumvault.backup.patterns import Patterns
-from quorumvault.cli.exits import Exit
+from quorumvault_cli.exits import Exit
 from tests.support.backup.damage_kit import harm
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from quorumvault.backup.archiver import publish, schedule
 from quorumvault.backup.errors import Cancelled
-from quorumvault.cli.backup.output import Bars
+from quorumvault_cli.backup.output import Bars
 from tests.support.backup.devices import make_device
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD
 from tests.support.terminal import Terminal

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from quorumvault.cli.exits import Exit
+from quorumvault_cli.exits import Exit
 from tests.support.backup.phones import PASSWORD
 from tests.support.terminal import Terminal
 

@@ -19,12 +19,12 @@ from rich.console import Console
 
 from quorumvault import errors as vault_errors
 from quorumvault.backup import errors
-from quorumvault.cli import vault_access
-from quorumvault.cli.backup import errors as command_errors
-from quorumvault.cli.backup import output, prompts, qr, saved_settings
-from quorumvault.cli.backup.saved_settings import Settings
-from quorumvault.cli.exits import Exit
-from quorumvault.cli.output import one_line
+from quorumvault_cli import vault_access
+from quorumvault_cli.backup import errors as command_errors
+from quorumvault_cli.backup import output, prompts, qr, saved_settings
+from quorumvault_cli.backup.saved_settings import Settings
+from quorumvault_cli.exits import Exit
+from quorumvault_cli.output import one_line
 from quorumvault_engines.text import size
 
 DIGITS = "0123 4567 89ab cdef\n" * 3 + "fedc ba98 7654 3210"

@@ -9,11 +9,11 @@ import shutil
 
 import pytest
 
+from chaos.conformance.wire import problem
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.key import lock_state
 from quorumvault.backup.key.digits import read_digits
-from quorumvault.cli.exits import Exit
-from quorumvault.conformance.wire import problem
+from quorumvault_cli.exits import Exit
 from tests.support.backup.devices import make_device
 from tests.support.backup.storage_servers import PASSWORD as DAV_PASSWORD
 from tests.support.backup.storage_servers import S3_KEY, S3_SECRET, USER
@@ -569,7 +569,7 @@ def test_a_mistyped_account_does_not_block_the_right_one(vault_shell, monkeypatc
     vault_shell.device("phone-2")
     guess = ("restore", str(vault_shell.folder / "a"), "--password-file", "-")
     with monkeypatch.context() as elsewhere:  # another account, another shard
-        elsewhere.setattr("quorumvault.conformance.vault.SHARD", 3)
+        elsewhere.setattr("chaos.conformance.vault.SHARD", 3)
         elsewhere.setattr(vault_shell.served.vault, "record", None)
         code, told = vault_shell.fails(*guess, "--account", "alcie", typed=f"{PASSWORD}\n")
         assert (code, told["error"]) == (7, "NotRegistered")

@@ -14,11 +14,11 @@ NOT_FOR_A_FOLDER = {
     *("aiohttp", "asyncio", "fsspec", "jwt", "lmdb", "pkcs11", "prometheus_client", "ssl"),
     *("rich.progress", "zxcvbn", "quorumvault._io.runner", "quorumvault.connection"),
     *("quorumvault.vault", "quorumvault.storage.remote"),
-    *("chaos", "cluster", "hsm", "node"),
+    *("chaos", "cluster", "hsm", "node", "quorumvault_admin"),
 }
 RUN = """
 import sys
-from quorumvault.cli import main
+from quorumvault_cli import main
 try:
     main()
 except SystemExit as end:
@@ -39,9 +39,9 @@ def modules_of(home: Path, *words: str) -> set[str]:
 
 def commands_of(modules: set[str]) -> set[str]:
     """The imported modules of top-level commands."""
-    from quorumvault.cli import COMMANDS, GROUPS
+    from quorumvault_cli import COMMANDS, GROUPS
 
-    return {name for name in (*COMMANDS, *GROUPS) if f"quorumvault.cli.{name}" in modules}
+    return {name for name in (*COMMANDS, *GROUPS) if f"quorumvault_cli.{name}" in modules}
 
 
 def test_version_imports_no_command(tmp_path):

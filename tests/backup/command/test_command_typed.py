@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from quorumvault.conformance.vault import HonestVault
+from chaos.conformance.vault import HonestVault
 from tests.support.sdk.served_vault import Served
 from tests.support.terminal import CTRL_C, Terminal
 

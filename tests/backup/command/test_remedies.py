@@ -27,10 +27,10 @@ from quorumvault.backup import (
     WeakPassword,
 )
 from quorumvault.backup.options import CreateOptions
-from quorumvault.cli import COMMANDS, GROUPS
-from quorumvault.cli.backup.advice import ADVICE, with_advice
-from quorumvault.cli.backup.output import as_dict
 from quorumvault.storage.messages import Message, Remedy
+from quorumvault_cli import COMMANDS, GROUPS
+from quorumvault_cli.backup.advice import ADVICE, with_advice
+from quorumvault_cli.backup.output import as_dict
 from tests.support import ROOT
 from tests.support.backup.devices import make_device
 

@@ -12,7 +12,7 @@ import pytest
 
 from quorumvault import _platform
 from quorumvault.backup.archiver import chunker
-from quorumvault.cli.backup.advice import with_advice
+from quorumvault_cli.backup.advice import with_advice
 from tests.support.abilities import TMPFS
 from tests.support.backup.calls import restore
 from tests.support.backup.mishaps import Owner

@@ -13,8 +13,8 @@ import pytest
 from quorumvault.backup.errors import SourceError, SourceUnreadable, UnfinishedRestore
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.restorer.staging import PREFIX
-from quorumvault.cli.backup.advice import with_advice
 from quorumvault.storage.client import Storage
+from quorumvault_cli.backup.advice import with_advice
 from tests.support.abilities import mount
 from tests.support.backup.faulty_storage import FaultyStorage
 from tests.support.backup.mishaps import Owner, Watch, mounted, permissions_enforced, unplug

@@ -14,8 +14,8 @@ from quorumvault.backup.archiver.chunker import Chunker
 from quorumvault.backup.archiver.source_file import ChangedError
 from quorumvault.backup.archiver.walk import Found
 from quorumvault.backup.errors import SourceChanged
-from quorumvault.cli.backup.advice import with_advice
 from quorumvault.storage.client import Storage
+from quorumvault_cli.backup.advice import with_advice
 from tests.support.backup.calls import restore
 from tests.support.backup.stored_backup import KEYS, back_up, read_backup
 

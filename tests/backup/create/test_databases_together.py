@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorumvault.backup.archiver import chunker, database_copy, moment, spool, sqlite_locks
-from quorumvault.cli.backup.advice import with_advice
+from quorumvault_cli.backup.advice import with_advice
 from tests.support import ROOT
 from tests.support.backup import archiving_app
 from tests.support.backup.archiving_app import MESSAGES, Archiver, messages_in

@@ -10,7 +10,7 @@ import pytest
 
 from quorumvault.backup import create
 from quorumvault.backup.errors import SourceRefused
-from quorumvault.cli.backup.advice import with_advice
+from quorumvault_cli.backup.advice import with_advice
 from tests.support.backup.calls import advises
 from tests.support.backup.devices import make_device
 from tests.support.backup.mishaps import Owner

@@ -11,8 +11,8 @@ import pytest
 
 from quorumvault.backup.errors import SourceChanged, SourceRefused
 from quorumvault.backup.format.keys import Keys
-from quorumvault.cli.backup.advice import with_advice
 from quorumvault.storage.client import Storage
+from quorumvault_cli.backup.advice import with_advice
 from tests.support.backup.calls import create, restore
 from tests.support.backup.devices import make_device
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault.cli import backup
+from quorumvault_cli import backup
 from tests.support.backup.second_objects import Keys
 
 RELEASED = Path(__file__).with_name("released_format_1")

@@ -9,9 +9,9 @@ from unittest import mock
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import Vault
 from quorumvault.backup import AlreadyEnabled, Backup
-from quorumvault.conformance.vault import HonestVault
 from tests.support.backup.phones import PASSWORD
 from tests.support.sdk.client import Client
 from tests.support.sdk.served_vault import open_vault

@@ -8,10 +8,10 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import Unavailable, VaultError
 from quorumvault.backup import AlreadyEnabled, BackupError
 from quorumvault.backup.key import lazy_vault
-from quorumvault.conformance.vault import HonestVault
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser
 from tests.support.sdk.client import Client
 

@@ -6,11 +6,11 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import errors
 from quorumvault.backup import AlreadyEnabled, Backup
 from quorumvault.backup.options import Check, CreateOptions
-from quorumvault.cli.backup import saved_settings
-from quorumvault.conformance.vault import HonestVault
+from quorumvault_cli.backup import saved_settings
 from tests.support.backup.phones import BackupUser
 from tests.support.sdk.client import Client
 

@@ -6,9 +6,9 @@ import contextlib
 
 import pytest
 
+from chaos.conformance.vault import SEATS
 from quorumvault import StateFileError, Unavailable
 from quorumvault.backup import BackupError
-from quorumvault.conformance.vault import SEATS
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser
 from tests.support.sdk.client import Client
 

@@ -7,8 +7,8 @@ from uuid import uuid4
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault.backup import errors
-from quorumvault.conformance.vault import HonestVault
 from tests.support.backup.calls import advises
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser, KillSwitch, whole
 from tests.support.sdk.client import Client, Killed, restore

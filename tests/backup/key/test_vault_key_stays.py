@@ -8,9 +8,9 @@ import json
 
 import pytest
 
+from chaos.conformance.vault import SEATS
 from quorumvault import Exhausted, Unavailable, WrongPassword
 from quorumvault.backup import AlreadyEnabled, AsyncBackup
-from quorumvault.conformance.vault import SEATS
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser, FlowVault, whole
 from tests.support.sdk.client import Client
 

@@ -20,8 +20,8 @@ from quorumvault.backup.errors import (
 )
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.verify import Verified
-from quorumvault.cli.backup.advice import with_advice
 from quorumvault.storage.client import Storage
+from quorumvault_cli.backup.advice import with_advice
 from tests.support.backup.backup_builder import (
     COPY,
     Tree,

@@ -12,8 +12,8 @@ import pytest
 
 from quorumvault.backup import Backup, NoBackup, StorageUnreachable
 from quorumvault.backup.series import DAY_S
-from quorumvault.cli.backup.advice import with_advice
 from quorumvault.storage.client import Storage
+from quorumvault_cli.backup.advice import with_advice
 
 
 class TwoDevices:

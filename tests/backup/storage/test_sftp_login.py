@@ -18,8 +18,8 @@ from pathlib import Path
 import paramiko
 import pytest
 
+from chaos.local.workers import has_ended
 from quorumvault.backup.errors import StorageDenied, StorageError, StorageUnreachable
-from quorumvault.local.workers import has_ended
 from quorumvault.storage import connect, ssh_host_keys, ssh_program
 from quorumvault.storage.client import Storage
 from tests.support.abilities import needs_root

@@ -11,9 +11,9 @@ import pytest
 import typer
 
 from quorumvault.backup.errors import StorageError
-from quorumvault.cli.backup.saved_settings import check_url, parse_options
 from quorumvault.storage.client import Storage
 from quorumvault.storage.urls import parse_url
+from quorumvault_cli.backup.saved_settings import check_url, parse_options
 from tests.support import ROOT
 
 SECRETS = {

@@ -4,8 +4,8 @@ import time
 
 import pytest
 
-from quorumvault.admin.vault_backup.repository import Repository, vaults_in
-from quorumvault.admin.vault_backup.retention import prune
+from quorumvault_admin.vault_backup.repository import Repository, vaults_in
+from quorumvault_admin.vault_backup.retention import prune
 from tests.support.admin.vault_backup_kit import KEY, NOON, Writer, unknown
 from tests.support.cluster.backed_up import unpacked
 

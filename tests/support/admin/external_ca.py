@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
 from cluster.transport.certificates import to_pem
-from quorumvault.admin.certs import key_pair
+from quorumvault_admin.certs import key_pair
 from quorumvault_engines.inputs.keys import read_private_key
 
 

@@ -15,11 +15,11 @@ from cluster.state_machine.record import Rules, encode_record
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
 from hsm.prf import backup_key
-from quorumvault.admin.create import create_cluster, write_private
-from quorumvault.admin.vault_backup.repository import Repository
-from quorumvault.cli import app
-from quorumvault.cli.exits import Failure
 from quorumvault.storage.client import Storage
+from quorumvault_admin.create import create_cluster, write_private
+from quorumvault_admin.vault_backup.repository import Repository
+from quorumvault_cli import app
+from quorumvault_cli.exits import Failure
 from tests.support.admin.vault_backup_kit import NOON, Writer
 from tests.support.cluster import record_kit
 from tests.support.node.node_toml import SOFTHSM, node_toml

@@ -21,9 +21,9 @@ from cluster.vault_backup.document import Author, new_id
 from cluster.vault_backup.ended_list import EndedSummary, read_ended
 from cluster.vault_backup.manifest import read_manifest, write_manifest
 from cluster.vault_backup.shard_file import seal_shard
-from quorumvault.admin.create import create_cluster
-from quorumvault.cli import app
-from quorumvault.cli.exits import Failure
+from quorumvault_admin.create import create_cluster
+from quorumvault_cli import app
+from quorumvault_cli.exits import Failure
 from quorumvault_engines.identifiers import shard_of
 
 KEY = bytes(range(32))

@@ -9,8 +9,8 @@ import os
 from typer.main import get_command
 from typer.testing import CliRunner
 
-from quorumvault.cli import backup
-from quorumvault.cli.exits import Failure
+from quorumvault_cli import backup
+from quorumvault_cli.exits import Failure
 
 _get_command = functools.cache(get_command)
 """The commands are cached, because building them takes longer than running most of them."""

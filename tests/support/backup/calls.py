@@ -12,7 +12,7 @@ from quorumvault.backup.catalog import Known
 from quorumvault.backup.create import DeviceState, make_backup
 from quorumvault.backup.options import Controls, CreateOptions, RestoreOptions
 from quorumvault.backup.selector import Selector
-from quorumvault.cli.backup.advice import with_advice
+from quorumvault_cli.backup.advice import with_advice
 
 
 def _take(kind, options, *first):

@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
 from quorumvault.backup.key.key_store import FileKeyStore
 from quorumvault.backup.operations import back_up, disable
-from quorumvault.conformance.vault import HonestVault
 from quorumvault.storage.client import Storage
 from quorumvault_engines import durable_file
 from tests.support.sdk.client import Client, Killed

@@ -1,7 +1,7 @@
 """A slow link to a server on loopback: a TCP proxy that can stall and break.
 
 All connections share the speed of each direction, as they do on a phone. Unlike the proxies of
-`quorumvault.local.wan` it buffers only a few KiB, so the sender notices how slow the link is.
+`chaos.local.wan` it buffers only a few KiB, so the sender notices how slow the link is.
 """
 
 from __future__ import annotations

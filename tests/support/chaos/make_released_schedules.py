@@ -90,7 +90,7 @@ def saved() -> str:
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "faults.txt").write_text(PLAYED)
         words = "chaos", "run", "--schedule=faults.txt", "--save-schedule=saved.txt", "--shards=1"
-        subprocess.run([sys.executable, "-m", "quorumvault.cli", *words], cwd=folder, check=True)
+        subprocess.run([sys.executable, "-m", "quorumvault_cli", *words], cwd=folder, check=True)
         return Path(folder, "saved.txt").read_text()
 
 

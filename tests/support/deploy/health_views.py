@@ -16,9 +16,9 @@ from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.membership.cluster_file import split_address
-from quorumvault.admin.probe.exporter import ProbeMetrics
-from quorumvault.admin.probe.rounds import Probe
 from quorumvault.connection import load
+from quorumvault_admin.probe.exporter import ProbeMetrics
+from quorumvault_admin.probe.rounds import Probe
 from tests.support.deploy.health_faults import PUBLIC_NAME, SILENT, Fault, FaultyVault
 from tests.support.deploy.watch import DEPLOY, program
 from tests.support.waiting import wait_until

@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from quorumvault.admin.site import site_file
+from quorumvault_admin.site import site_file
 from tests.support import ROOT
 from tests.support.deploy import builds, coordinator
 from tests.support.deploy.compose_stack import SEATS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from quorumvault.admin.probe.exporter import ProbeMetrics
+from quorumvault_admin.probe.exporter import ProbeMetrics
 from tests.support import ROOT
 from tools.manual import metrics_page
 

@@ -26,8 +26,8 @@ from pathlib import Path
 from unittest import mock
 
 from cluster.transport import certificates
-from quorumvault.admin import quorum
-from quorumvault.admin.site import compose, debian, installed, listeners, requests, site_file
+from quorumvault_admin import quorum
+from quorumvault_admin.site import compose, debian, installed, listeners, requests, site_file
 from tests.support.deploy import site_folders
 from tests.support.deploy.site_folders import CA_KEY, USER, VAULT, Machine, file_of
 

@@ -11,16 +11,16 @@ from typer.testing import CliRunner
 
 from cluster.membership import cluster_file
 from cluster.membership.restore_point import Restore
-from quorumvault.admin.certs import key_pair
-from quorumvault.admin.directory import load, save_directory
-from quorumvault.admin.members import new_node
-from quorumvault.admin.restore import next_life
-from quorumvault.admin.site import compose, debian, hand_out, site_file
-from quorumvault.admin.site.apply import Apply, Options
-from quorumvault.admin.site.compose_view import ComposeView
-from quorumvault.admin.site.host import SOFTHSM
-from quorumvault.cli import app
-from quorumvault.cli.exits import Failure
+from quorumvault_admin.certs import key_pair
+from quorumvault_admin.directory import load, save_directory
+from quorumvault_admin.members import new_node
+from quorumvault_admin.restore import next_life
+from quorumvault_admin.site import compose, debian, hand_out, site_file
+from quorumvault_admin.site.apply import Apply, Options
+from quorumvault_admin.site.compose_view import ComposeView
+from quorumvault_admin.site.host import SOFTHSM
+from quorumvault_cli import app
+from quorumvault_cli.exits import Failure
 
 VAULT, CA_KEY = Path("vault"), Path("offline/ca.key")
 USER = (os.getuid(), os.getgid())

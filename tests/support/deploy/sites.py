@@ -20,7 +20,7 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 from quorumvault._constants import VERSION
-from quorumvault.admin.site import site_file
+from quorumvault_admin.site import site_file
 from tests.support import ROOT
 from tests.support.deploy import builds, coordinator
 from tests.support.deploy.compose_stack import READY_S, SEATS, docker, need_docker

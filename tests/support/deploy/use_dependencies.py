@@ -61,7 +61,7 @@ def command_line():
     from rich.console import Console
 
     from node.console import manual
-    from quorumvault.cli.backup.qr import qr_lines
+    from quorumvault_cli.backup.qr import qr_lines
 
     os.environ["COLUMNS"] = "200"
     assert "1 to 256" in command("demo --help")

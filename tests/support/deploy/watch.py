@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from quorumvault.local.cluster import PortBlock
+from chaos.local.cluster import PortBlock
 from tests.support import ROOT
 from tests.support.deploy import quicker
 from tests.support.waiting import wait_until
@@ -162,7 +162,7 @@ class Watch:
         """Start the probe with the operator's connection file, which names no tenant."""
         return self._start(
             sys.executable,
-            *("-m", "quorumvault.cli", "probe", "--every=4", f"--listen={self.probe}"),
+            *("-m", "quorumvault_cli", "probe", "--every=4", f"--listen={self.probe}"),
             f"--connection={vault.root / 'cluster' / 'operator' / 'connection.json'}",
             f"--key={vault.root / 'tenant' / 'private.pem'}",
         )

@@ -15,7 +15,7 @@ import shlex
 import click
 import typer.main
 
-from quorumvault.cli import app, local
+from quorumvault_cli import app, local
 
 PROGRAM = "quorumvault"
 ELLIPSIS = "…"

@@ -11,11 +11,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
+from chaos.conformance.vault import SEATS
+from chaos.conformance.wire import Call, Reply
 from cluster.state_machine.commands import Charge
 from quorumvault import errors
 from quorumvault.backup import Backup
-from quorumvault.conformance.vault import SEATS
-from quorumvault.conformance.wire import Call, Reply
 from tests.support.honest.judge import Facts, Judge
 from tests.support.honest.vault import SignInVault
 from tests.support.sdk.client import Client

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from chaos.conformance.wire import Call, Reply, problem
 from cluster.state_machine.commands import OutcomeStatus, Prove
 from cluster.state_machine.record import apply, is_last_proof
-from quorumvault.conformance.wire import Call, Reply, problem
 from tests.support.seeded_runs.accounts import CopiedVault
 
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import pkcs11
 from pkcs11 import _pkcs11
 
+from chaos.local.cluster import softhsm_module
 from hsm import HsmSettings, Pin, init_token, slots
 from hsm.module import get_module
-from quorumvault.local.cluster import softhsm_module
 from tests.support.hsm import yubihsm_device
 from tests.support.waiting import wait_until
 

@@ -11,8 +11,8 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, replace
 from uuid import UUID
 
+from chaos.conformance.wire import Call, Reply
 from quorumvault import Registered, errors
-from quorumvault.conformance.wire import Call, Reply
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.identifiers import attempt_id
 from tests.support.liars.vault import LedgerVault

@@ -12,11 +12,11 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from chaos.conformance.vault import HonestVault, open_sealed, random_element
+from chaos.conformance.wire import Call, Reply, ok, problem
 from cluster.state_machine.commands import Charge, Prove
 from cluster.state_machine.record import LastProof
 from node.evaluation.combine import COLLECT_S
-from quorumvault.conformance.vault import HonestVault, open_sealed, random_element
-from quorumvault.conformance.wire import Call, Reply, ok, problem
 from quorumvault_engines import _engines
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.identifiers import attempt_id

@@ -9,11 +9,11 @@ from collections.abc import Callable
 from functools import cache, partial
 from uuid import UUID
 
+from chaos.conformance.vault import SEATS
+from chaos.conformance.wire import Call, Reply
 from cluster.state_machine.record import LastProof
 from quorumvault import errors
 from quorumvault.backup import Backup
-from quorumvault.conformance.vault import SEATS
-from quorumvault.conformance.wire import Call, Reply
 from tests.support.liars import moves
 from tests.support.liars.habits import Habit, draw_habits
 from tests.support.liars.judge import Judge

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
+from chaos.conformance.vault import SEATS, THRESHOLD, HonestVault
+from chaos.conformance.wire import Call, Reply
 from cluster.state_machine import ledger
 from cluster.state_machine.commands import RecordCommand
 from cluster.state_machine.record import Record, apply, decode_record, encode_record
-from quorumvault.conformance.vault import SEATS, THRESHOLD, HonestVault
-from quorumvault.conformance.wire import Call, Reply
 from tests.support.seeded_runs.accounts import CopiedVault
 
 

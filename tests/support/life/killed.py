@@ -11,7 +11,7 @@ import os
 import signal
 import sys
 
-from quorumvault.cli.__main__ import run
+from quorumvault_cli.__main__ import run
 
 LAST, GROUP = int(sys.argv.pop(1)), os.getpid()
 syncs, fsync = itertools.count(1), os.fsync

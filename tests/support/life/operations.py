@@ -21,14 +21,14 @@ from pathlib import Path
 import aiohttp
 
 from chaos import witness
+from chaos.local.cluster import ClusterError, ProcessCluster, ProcessNode, answers, run
 from chaos.process import replacement, restore
 from chaos.verdict import SIGNS
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import at_level, load, save
 from cluster.vault_backup.document import time_of
-from quorumvault.admin.client import AdminClient
-from quorumvault.cli.exits import Exit
-from quorumvault.local.cluster import ClusterError, ProcessCluster, ProcessNode, answers, run
+from quorumvault_admin.client import AdminClient
+from quorumvault_cli.exits import Exit
 from tests.support.forked_nodes import ForkedProcess
 from tests.support.life.judge import (
     AFTER_RESTORE,

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from cluster.membership.cluster_file import NodeEntry
-from quorumvault.admin.create import create_cluster, write_private
+from quorumvault_admin.create import create_cluster, write_private
 from tests.support import forked
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.node.node_toml import SOFTHSM, node_toml
@@ -59,7 +59,7 @@ class NodeFolder:
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         """Start the real command in its own process."""
         return subprocess.Popen(
-            [sys.executable, "-m", "quorumvault.cli", *arguments],
+            [sys.executable, "-m", "quorumvault_cli", *arguments],
             env=self._variables(),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from quorumvault.local.cluster import softhsm_module
+from chaos.local.cluster import softhsm_module
 
 SOFTHSM = str(softhsm_module())
 DEFAULTS = {

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 
 import pytest
 
+from chaos import sealing
 from node.api import proofs, records, registrations
 from node.api.attempts import Attempt
 from node.api.tokens import Caller
 from node.problems import Problem
-from quorumvault._protocol import sealing
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import (
     ActivationBody,

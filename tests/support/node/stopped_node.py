@@ -26,10 +26,10 @@ from node.config import node_toml
 from node.config.hsm_settings import hsm_settings
 from node.startup.compaction import Compacted, compact
 from node.startup.start import OpenedNode, claim_node, open_worker, prepare_node
-from quorumvault.admin.doctor import gather, hsm, judge
-from quorumvault.admin.doctor.facts import Finding
-from quorumvault.admin.restore.node import read_config
-from quorumvault.admin.seats import seat_of
+from quorumvault_admin.doctor import gather, hsm, judge
+from quorumvault_admin.doctor.facts import Finding
+from quorumvault_admin.restore.node import read_config
+from quorumvault_admin.seats import seat_of
 from quorumvault_engines.identifiers import shard_of
 from tests.support.cluster.link_mesh import free_ports
 from tests.support.system.released_vault import _renew, _unpack

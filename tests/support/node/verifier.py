@@ -18,7 +18,7 @@ from node.api.tokens import Scope, Tokens
 from node.config.node_toml import load
 from node.monitoring.events import EventLog
 from node.problems import Problem
-from quorumvault.admin.doctor import tenants as doctor
+from quorumvault_admin.doctor import tenants as doctor
 from tests.support.node.issuer import Issuer, jwk
 from tests.support.node.node_toml import node_toml
 

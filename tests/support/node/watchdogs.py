@@ -26,7 +26,7 @@ from node.reload import Reloader
 from node.status.overview import Overview
 from node.vault_backup.reader import ShardReader
 from node.workers.processes import Children
-from quorumvault.admin.doctor import hsm as doctor
+from quorumvault_admin.doctor import hsm as doctor
 from tests.support.cluster.runtime_vault import Vault
 from tests.support.waiting import until, wait_until
 
@@ -44,7 +44,7 @@ LIMITS = (
     "node.status.overview.HUNG_S",
     "node.vault_backup.reader.DURABLE_S",
     "node.workers.processes.EXIT_S",
-    "quorumvault.admin.doctor.hsm.TIMEOUT_S",
+    "quorumvault_admin.doctor.hsm.TIMEOUT_S",
 )
 
 

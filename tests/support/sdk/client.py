@@ -8,10 +8,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, Literal
 
+from chaos.conformance.vault import SEATS, HonestVault
+from chaos.conformance.wire import Reply
 from cluster.state_machine.restore import restored
 from quorumvault._protocol.nodes import Endpoint
-from quorumvault.conformance.vault import SEATS, HonestVault
-from quorumvault.conformance.wire import Reply
 from tests.support.sdk.effects import DEADLINE_S, EffectError, Killed
 from tests.support.sdk.rust_core import PythonCore
 from tests.support.sdk.state import State

@@ -9,8 +9,8 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Literal
 
-from quorumvault.conformance.vault import SEATS
-from quorumvault.conformance.wire import Reply, problem
+from chaos.conformance.vault import SEATS
+from chaos.conformance.wire import Reply, problem
 from tests.support.virtual_time import now, pass_time
 
 HELLO_BYTES, CERTIFICATE_BYTES, HEADER_BYTES = 600, 1400, 500

@@ -8,11 +8,11 @@ import os
 import msgspec
 import pytest
 
+from chaos.conformance.vault import SEATS, HonestVault
+from chaos.conformance.wire import Reply
+from chaos.sealing import open_proof_seed
 from cluster.state_machine.commands import Charge
 from quorumvault import errors
-from quorumvault._protocol.sealing import open_proof_seed
-from quorumvault.conformance.vault import SEATS, HonestVault
-from quorumvault.conformance.wire import Reply
 from quorumvault_engines._engines import opaque_login_finish, opaque_login_start
 from quorumvault_engines.api import AttemptAnswer, decode
 from quorumvault_engines.encoding import b64u_encode

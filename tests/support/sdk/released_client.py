@@ -36,5 +36,6 @@ def extract(folder: Path, commit: str = COMMITS["0.9.0"]) -> None:
 
 
 def _renamed(source: str) -> str:
-    ours = r"(quorumvault\b(?!\.conformance)|tests\.support\.sdk)"
+    source = source.replace("quorumvault.conformance", "chaos.conformance")
+    ours = r"(quorumvault\b|tests\.support\.sdk)"
     return re.sub(rf'(?m)(^ *from |^ *import |"(?=quorumvault\.)){ours}', r"\1released_sdk", source)

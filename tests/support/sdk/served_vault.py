@@ -11,12 +11,12 @@ from aiohttp import web
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.vault import HonestVault
+from chaos.conformance.wire import problem
 from cluster.transport.certificates import create_authority
 from quorumvault import Vault
 from quorumvault._io.runner import Runner
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.vault import HonestVault
-from quorumvault.conformance.wire import problem
 
 KEY = b"k" * 32
 LOCK_POLL_S = 0.03

@@ -10,9 +10,9 @@ import copy
 import os
 from dataclasses import dataclass, field
 
+from chaos.conformance.vault import HonestVault
 from cluster.state_machine.commands import Charge
 from quorumvault import Registered, errors
-from quorumvault.conformance.vault import HonestVault
 from quorumvault_engines.identifiers import attempt_id
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.effects import EffectError

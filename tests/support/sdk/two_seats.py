@@ -18,10 +18,10 @@ from functools import partial
 
 from nacl.signing import SigningKey
 
+from chaos.conformance.vault import SEATS, HonestVault
+from chaos.conformance.wire import ok
 from hsm import prf
 from hsm.key_names import oprf_name
-from quorumvault.conformance.vault import SEATS, HonestVault
-from quorumvault.conformance.wire import ok
 from quorumvault_engines._engines import ed25519_public_key
 from quorumvault_engines.encoding import b64u_decode, b64u_encode, enc
 from quorumvault_engines.identifiers import registration_id

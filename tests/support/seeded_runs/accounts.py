@@ -5,9 +5,9 @@ from __future__ import annotations
 import functools
 from uuid import UUID
 
+from chaos.conformance.vault import CLUSTER, PREVIOUS_CLUSTER, HonestVault, open_sealed
+from chaos.sealing import open_backup_key
 from cluster.state_machine.record import Registration
-from quorumvault._protocol.sealing import open_backup_key
-from quorumvault.conformance.vault import CLUSTER, PREVIOUS_CLUSTER, HonestVault, open_sealed
 from quorumvault_engines import _engines
 from tests.support.sdk.client import Client
 

@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Self
 from unittest import mock
 
+from chaos.conformance.vault import HonestVault
 from quorumvault import errors
 from quorumvault.backup import Backup, BackupError
 from quorumvault.backup.key import verifier
-from quorumvault.conformance.vault import HonestVault
 from tests.support.backup.phones import BackupUser, FlowVault
 from tests.support.sdk.client import Client
 from tests.support.sdk.effects import EffectError, Killed

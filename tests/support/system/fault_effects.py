@@ -18,9 +18,9 @@ import psutil
 import pytest
 
 from node.monitoring.status_report import StatusReport
-from quorumvault.admin.client import AdminClient
-from quorumvault.admin.errors import AdminError
 from quorumvault.testing import DemoError
+from quorumvault_admin.client import AdminClient
+from quorumvault_admin.errors import AdminError
 from tests.support.deploy.compose_stack import docker
 from tests.support.waiting import wait_until
 

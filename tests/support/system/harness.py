@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import jwt
 
-from quorumvault.admin.create import DEFAULT_SHARDS
-from quorumvault.local.cluster import ProcessCluster
-from quorumvault.local.workers import parse_workers
+from chaos.local.cluster import ProcessCluster
+from chaos.local.workers import parse_workers
+from quorumvault_admin.create import DEFAULT_SHARDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator

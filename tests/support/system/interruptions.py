@@ -14,8 +14,8 @@ import time
 import urllib.request
 from contextlib import closing
 
-from quorumvault.admin.client import AdminClient
-from quorumvault.local.python_process import QUORUMVAULT
+from chaos.local.python_process import QUORUMVAULT
+from quorumvault_admin.client import AdminClient
 from tests.support import forked, write_faults
 from tests.support.forked_nodes import ForkedProcess
 from tests.support.system.accounts import Account
@@ -26,7 +26,7 @@ from tests.support.waiting import wait_until
 from tests.support.write_faults import WriteFaults
 
 PASSWORD, KEY = b"correct horse", bytes(range(32))
-LOCAL = "quorumvault.cli.local"
+LOCAL = "quorumvault_cli.local"
 TIMEOUT_S = 120
 
 

@@ -10,7 +10,7 @@ import signal
 import sys
 from pathlib import Path
 
-from quorumvault.cli.__main__ import run
+from quorumvault_cli.__main__ import run
 
 STEP = sys.argv.pop(1)
 replace = Path.replace

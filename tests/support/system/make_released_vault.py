@@ -22,9 +22,9 @@ import tarfile
 import time
 from pathlib import Path
 
+from chaos.local.cluster import ProcessCluster, ProcessNode
 from chaos.process import replacement
 from quorumvault import Vault, WrongPassword
-from quorumvault.local.cluster import ProcessCluster, ProcessNode
 from tests.support import forked, write_faults
 
 ROOT = Path("/tmp/quorumvault-released")
@@ -47,7 +47,7 @@ DEVICES = {
 
 def command(*words: object, home: Path = ROOT) -> str:
     return subprocess.check_output(
-        [sys.executable, "-m", "quorumvault.cli", *map(str, words)],
+        [sys.executable, "-m", "quorumvault_cli", *map(str, words)],
         env=os.environ | {"HOME": str(home), "XDG_STATE_HOME": str(home / "state")},
         text=True,
     )

@@ -10,7 +10,7 @@ import threading
 from typing import TYPE_CHECKING, TypeVar
 
 from node.monitoring.verdict import Silent
-from quorumvault.admin.client import AdminClient
+from quorumvault_admin.client import AdminClient
 from tests.support import forked
 from tests.support.engines import sodium_client as opaque
 from tests.support.system.accounts import Guess
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from chaos.local.cluster import ProcessNode
     from node.monitoring.status_report import StatusReport
-    from quorumvault.local.cluster import ProcessNode
     from tests.support.system.accounts import Account
     from tests.support.system.harness import Vault5
 

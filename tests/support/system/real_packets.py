@@ -15,9 +15,9 @@ from pathlib import Path
 import aiohttp
 from msgspec.structs import replace
 
+from chaos.local.cluster import ProcessCluster, ProcessNode, answers
+from chaos.local.wan import round_trip_ms
 from quorumvault import AsyncVault, VaultError
-from quorumvault.local.cluster import ProcessCluster, ProcessNode, answers
-from quorumvault.local.wan import round_trip_ms
 from tests.support.system.router import PHONE, Router, address
 
 NODES = (1, 2, 3, 4, 5)

@@ -21,22 +21,20 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from typer.testing import CliRunner
 
-from cluster.membership.cluster_file import load
-from cluster.storage.layout import data_files
-from node.startup.conversion import needs_conversion
-from quorumvault.cli import app
-from quorumvault.local.cluster import (
+from chaos.local.cluster import (
     PORT_BLOCK,
     PortBlock,
     ProcessCluster,
     ProcessNode,
     softhsm_module,
 )
-from quorumvault.local.python_process import QUORUMVAULT
+from cluster.membership.cluster_file import load
+from cluster.storage.layout import data_files
+from node.startup.conversion import needs_conversion
+from quorumvault_cli import app
 from tests.support.releases import folder_name
 
 HERE = Path(__file__).parent
-PROGRAM = QUORUMVAULT
 
 
 def facts_of(release: str) -> dict:
@@ -54,12 +52,6 @@ def command(*words: object, **environment: str) -> str:
 
 
 class Node(ProcessNode):
-    program: Sequence[str] = PROGRAM
-
-    @property
-    def argv(self) -> list[str]:
-        return [*self.program, "node", "run", "--config", str(self.config)]
-
     def converted(self) -> bool:
         files = list(self.data_dir.rglob("data.mdb"))
         assert sorted(files) == data_files(self.data_dir), "no other copy is kept"

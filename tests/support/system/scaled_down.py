@@ -24,8 +24,8 @@ LIMITS = {  # Each module is listed before the modules that import its constants
     ),
     "cluster.vault_backup.ended_list": ("MAX_LIST_BYTES", "GROWING_ENTRIES"),
     "node.vault_backup.source": ("LIST_BYTES",),
-    "quorumvault.admin.vault_backup": ("PACE_S",),
-    "quorumvault.admin.vault_backup.retention": ("GRACE_S",),
+    "quorumvault_admin.vault_backup": ("PACE_S",),
+    "quorumvault_admin.vault_backup.retention": ("GRACE_S",),
 }
 
 if __name__ == "__main__":
@@ -34,4 +34,4 @@ if __name__ == "__main__":
         module = importlib.import_module(name)
         for constant in constants:
             setattr(module, constant, getattr(module, constant) // FACTOR)
-    importlib.import_module("quorumvault.cli.__main__").run()
+    importlib.import_module("quorumvault_cli.__main__").run()

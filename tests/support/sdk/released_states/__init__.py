@@ -12,9 +12,9 @@ import json
 from pathlib import Path
 from uuid import UUID
 
+from chaos.conformance.trial import Scenario, Trial
+from chaos.conformance.vault import HonestVault
 from cluster.state_machine.record import decode_record
-from quorumvault.conformance.trial import Scenario, Trial
-from quorumvault.conformance.vault import HonestVault
 from tests.support.releases import since
 from tests.support.sdk.client import Client
 

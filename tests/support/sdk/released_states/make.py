@@ -13,13 +13,13 @@ import sys
 import tempfile
 from pathlib import Path
 
+from chaos.conformance.clients import Program
+from chaos.conformance.listeners import Listeners
+from chaos.conformance.scenarios.unreliable import kill_at
+from chaos.conformance.trial import PASSWORD
+from chaos.conformance.vault import HonestVault
 from cluster.state_machine.record import encode_record
 from cluster.transport.certificates import create_authority
-from quorumvault.conformance.clients import Program
-from quorumvault.conformance.listeners import Listeners
-from quorumvault.conformance.scenarios.unreliable import kill_at
-from quorumvault.conformance.trial import PASSWORD
-from quorumvault.conformance.vault import HonestVault
 from tests.support.sdk.released_states import file_of, new_trial, state_file
 
 INTERRUPTED = {

@@ -22,10 +22,10 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
+from chaos.conformance.vault import PREVIOUS_CLUSTER, HonestVault
+from chaos.conformance.wire import problem
 from cluster.state_machine.record import encode_record
 from quorumvault import SignInRequired, Superseded, WrongPassword
-from quorumvault.conformance.vault import PREVIOUS_CLUSTER, HonestVault
-from quorumvault.conformance.wire import problem
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.recoveries import unopenable
 from tests.support.sdk.rust_core import RustCore

@@ -1,0 +1,170 @@
+"""Compares this machine's clock with the nodes' clocks and with the dates of certificates.
+
+A clock that is off by more than CLOCK_SKEW stops a command only if going on would do lasting harm
+(docs/operate/certificates.md, Wrong clocks). The messages have offsets and no time of day, so that
+a service can tell a new problem from one that it has logged.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from dataclasses import dataclass, replace
+from statistics import median_low
+from typing import TYPE_CHECKING, Final
+
+from cluster.transport.certificates import CLOCK_SKEW
+from node.monitoring.verdict import Silent
+from quorumvault_admin.errors import InvalidInputError
+from quorumvault_engines.text import duration
+
+if TYPE_CHECKING:
+    import datetime as dt
+    from collections.abc import Callable, Mapping
+
+    from cryptography import x509
+
+    from node.monitoring.status_report import StatusReport
+
+GUIDE: Final = "docs/operate/certificates.md#wrong-clocks"
+TOLERANCE_S: Final = CLOCK_SKEW.total_seconds()
+AGREEING_NODES: Final = 3
+"""It takes this many nodes to overrule this machine's clock, because two may lie."""
+LATEST_TIME_S: Final = 2**37
+"""A later Unix time cannot be stored in a backup."""
+
+
+@dataclass(frozen=True)
+class NodeClocks:
+    """How many seconds each node's clock is ahead of this machine's."""
+
+    ahead_s: Mapping[int, float]
+
+    @classmethod
+    def of(cls, statuses: Mapping[int, StatusReport | Silent]) -> NodeClocks:
+        """Read the clocks from statuses that have just arrived."""
+        now = time.time()
+        return cls(
+            {
+                node: min(max(0.0, each.clock_s), LATEST_TIME_S) - now
+                for node, each in statuses.items()
+                if not isinstance(each, Silent) and each.clock_s is not None
+            }
+        )
+
+    @property
+    def correction_s(self) -> float:
+        """What must be added to this machine's time; 0 unless enough nodes contradict it.
+
+        Three nodes differ by at least this much in one direction. Of five, it is the median.
+        """
+        offsets = sorted(self.ahead_s.values())
+        if len(offsets) < AGREEING_NODES:
+            return 0.0
+        agreed = max(0.0, offsets[-AGREEING_NODES]) + min(0.0, offsets[AGREEING_NODES - 1])
+        return agreed if abs(agreed) > TOLERANCE_S else 0.0
+
+    @property
+    def own_offset_s(self) -> float:
+        """How far this machine's clock is ahead; 0 unless most of the nodes differ from it."""
+        others = self._differing(0.0)
+        return -median_low(others.values()) if len(others) > len(self.ahead_s) / 2 else 0.0
+
+    def contradiction(self) -> str:
+        """Describe `own_offset_s`, or return "" if it is 0."""
+        if not self.own_offset_s:
+            return ""
+        others = sorted(self._differing(0.0))
+        whose = "those of nodes" if len(others) > 1 else "that of node"
+        offset = describe_offset(self.own_offset_s)
+        return f"{own_clock()} is {offset} {whose} {', '.join(map(str, others))}"
+
+    def warnings(self) -> list[str]:
+        """Name each machine whose clock seems wrong, with its offset."""
+        own, correction_s = self.contradiction(), self.correction_s
+        if own and not correction_s:
+            return [f"{own}: set the clock that is wrong"]
+        return ([f"{own}: set it"] if own else []) + [
+            f"the clock of node {node} is {describe_offset(ahead_s)} the others: set it"
+            for node, ahead_s in self._differing(correction_s).items()
+        ]
+
+    def _differing(self, reference_s: float) -> dict[int, float]:
+        offsets = {node: each - reference_s for node, each in self.ahead_s.items()}
+        return {node: each for node, each in offsets.items() if abs(each) > TOLERANCE_S}
+
+
+@dataclass(frozen=True)
+class ClockCheck:
+    """Refuses a doubtful clock. If the operator has said that it is `trusted`, it only warns."""
+
+    warn: Callable[[str], None] = lambda _: None
+    trusted: bool = False
+
+    def refusing_only(self, *, when: bool) -> ClockCheck:
+        """Return the check for a command that can do lasting harm only under this condition."""
+        return self if when else replace(self, trusted=True)
+
+    def against_nodes(self, statuses: Mapping[int, StatusReport | Silent]) -> None:
+        """Doubt a clock that most answering nodes contradict. One node causes only a warning."""
+        clocks = NodeClocks.of(statuses)
+        if found := clocks.contradiction():
+            self.refusing_only(when=len(clocks.ahead_s) > 1).doubt(found)
+        else:
+            for warning in clocks.warnings():
+                self.warn(warning)
+
+    def against_certificates(self, issued: Mapping[str, dt.datetime]) -> None:
+        """Doubt a clock that is behind one of the times at which these certificates were issued.
+
+        A clock that is ahead cannot be told from an old certificate.
+        """
+        offsets = ((time.time() - at.timestamp(), name) for name, at in issued.items())
+        ahead_s, name = min(offsets, default=(0.0, ""))
+        if ahead_s < -TOLERANCE_S:
+            self.doubt(
+                f"{own_clock()} is at least {describe_offset(ahead_s)} that of the machine that"
+                f" issued {name}"
+            )
+
+    def doubt(self, finding: str, outcome: str = "nothing was changed") -> None:
+        """Refuse or warn because of this difference between two clocks."""
+        if not self.trusted:
+            raise InvalidInputError(
+                f"{finding}, so {outcome}: set the clock, or if it is right, repeat the"
+                " command with --trust-clock"
+            )
+        self.warn(f"{finding}: set the clock that is wrong")
+
+
+STRICT: Final = ClockCheck()
+
+
+def invalid_dates(name: str, certificate: x509.Certificate) -> str:
+    """Say why a certificate is not valid by this machine's clock, or return ""."""
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    now = time.time()
+    if begins.timestamp() <= now < ends.timestamp():
+        return ""
+    word, limit = ("from", begins) if now < begins.timestamp() else ("until", ends)
+    return (
+        f"{name} is valid {word} {limit:%Y-%m-%d %H:%M} UTC, and {own_clock()} is"
+        f" {describe_offset(now - limit.timestamp())} that date"
+    )
+
+
+def clock_from(start: float) -> Callable[[], float]:
+    """Return a clock that begins at this Unix time. Setting this machine's does not move it."""
+    zero = start - time.monotonic()
+    return lambda: zero + time.monotonic()
+
+
+def own_clock() -> str:
+    """The name of this machine's clock in messages."""
+    return f"the clock of this machine ({socket.gethostname()})"
+
+
+def describe_offset(ahead_s: float) -> str:
+    """Return words such as `11 minutes behind` or `365 days ahead of`."""
+    length = duration(abs(ahead_s), ("days", "hours", "minutes", "seconds"))
+    return f"{length} {'ahead of' if ahead_s > 0 else 'behind'}"

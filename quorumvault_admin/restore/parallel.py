@@ -1,0 +1,110 @@
+"""Writes the stores of several workers at the same time, as far as cores and memory allow.
+
+Each store has two threads. One computes the next batch, while the other commits the last one.
+Only the first reads the backups' storage, and only the second touches the store. So a restore that
+fails or is interrupted can close all stores at once, even if the storage does not answer.
+"""
+
+from __future__ import annotations
+
+import resource
+from concurrent.futures import FIRST_COMPLETED, Future, InvalidStateError, as_completed, wait
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.limits import MIB, STAGE_RECORDS_PER_BATCH
+from cluster.state_machine.restore import filling_bytes
+from quorumvault.storage.executor import ThreadExecutor
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from cluster.ports import Batch
+    from cluster.storage.store import LmdbStore
+    from cluster.vault_backup.ended_list import EndedList
+    from quorumvault_admin.restore.restore_set import RestoreSet
+
+PROGRAM_BYTES: Final = 128 * MIB
+"""The memory that the command needs apart from the stores that it writes."""
+BUFFER_BYTES: Final = 32 * MIB
+"""For one store's batches, and for the buffers of its download."""
+RESERVED_BYTES: Final = 1024 * MIB
+"""Address space beside one store's map, for libraries and for the stacks and heaps of threads."""
+FILLING_COPIES: Final = 14
+"""How often the made-up attempts of one batch are in memory, which matters at a high limit."""
+ENDING_BYTES: Final = 700
+"""For one entry of a list of endings, while the seats' entries are compared."""
+
+
+class NewStore(NamedTuple):
+    """How to open an empty store, and what to write to it."""
+
+    open: Callable[[], LmdbStore]
+    batches: Iterator[Batch]
+
+
+def memory_for_one_store(backups: RestoreSet, lists: Sequence[EndedList]) -> int:
+    """Estimate the memory that writing one store takes, rather too high than too low.
+
+    That is one shard from each of the two backups that are compared, that shard's endings, and the
+    batches on their way to the disk.
+    """
+    largest = max(file.size for each in backups.backups for file in each.summary.shards)
+    endings = sum(each.summary.entries for each in lists) // backups.cluster.shards
+    filling = STAGE_RECORDS_PER_BATCH * filling_bytes(backups.cluster.limit)
+    return 2 * largest + endings * ENDING_BYTES + filling * FILLING_COPIES + BUFFER_BYTES
+
+
+def stores_at_once(cores: int, available_bytes: int, bytes_per_store: int, map_bytes: int) -> int:
+    """Return how many stores to write at a time. Half of the memory stays free for their cache."""
+    limits = [cores, (available_bytes - PROGRAM_BYTES) // 2 // bytes_per_store]
+    address_space, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if address_space != resource.RLIM_INFINITY:
+        limits.append(address_space // (map_bytes + bytes_per_store + RESERVED_BYTES))
+    return max(1, min(limits))
+
+
+def write_stores(stores: Iterable[NewStore], at_once: int) -> None:
+    """Write and close all stores. The first error stops the others, and is raised.
+
+    After an error or Ctrl-C, it waits only for the commits that are under way.
+    """
+    stop: Future[Batch | None] = Future()  # not an Event, so that `wait` takes it beside a batch
+
+    def stop_all() -> None:
+        with suppress(InvalidStateError):
+            stop.set_result(None)
+
+    def write(store: NewStore) -> None:
+        try:
+            if not stop.done():
+                _write(store, stop)
+        except BaseException:
+            stop_all()
+            raise
+
+    with ThreadExecutor(at_once, "restore-write") as writers:
+        try:
+            for written in as_completed([writers.submit(write, store) for store in stores]):
+                written.result()
+        finally:
+            stop_all()
+
+
+def _write(new: NewStore, stop: Future[Batch | None]) -> None:
+    def next_batch() -> Batch | None:
+        return next(new.batches, None)
+
+    reader = ThreadExecutor(1, "restore-read")
+    try:
+        with closing(new.open()) as store:
+            coming = reader.submit(next_batch)
+            while True:
+                wait([coming, stop], return_when=FIRST_COMPLETED)
+                if stop.done() or (batch := coming.result()) is None:
+                    return
+                coming = reader.submit(next_batch)
+                store.commit(batch)
+    finally:
+        # The reader may wait for the storage for minutes. It writes nothing, so it is left behind.
+        reader.shutdown(wait=False)

@@ -1,0 +1,111 @@
+"""What `quorumvault backup disable` does."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import typer
+
+from quorumvault.backup.errors import NotEnabled
+from quorumvault.backup.key.lock_state import KEY_LOST
+from quorumvault_cli.backup import last_run, prompts
+from quorumvault_cli.backup.errors import Refused
+from quorumvault_cli.backup.options import refuse_unused
+from quorumvault_cli.backup.output import as_dict, plural, say_some
+from quorumvault_cli.backup.session import (
+    CONTINUES,
+    check_vault_options,
+    open_session,
+    storage_folder,
+)
+from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.terminal import can_ask, choose, confirm, say
+
+if TYPE_CHECKING:
+    from quorumvault_cli.backup.options import BackupVaultOptions
+    from quorumvault_cli.backup.session import Session
+
+CONSEQUENCE: Final = (
+    "Without the key in the vault, no password will open any backup of this account, in any"
+    " storage."
+)
+LAST_COPY: Final = (
+    "This device may have the last copy of its key. If you go on, the backups that stay may open"
+    " only with its 64 digits, which `quorumvault backup show-digits` shows."
+)
+
+
+def cancel_disable(options: BackupVaultOptions) -> None:
+    """Keep backups on after an interrupted `disable`."""
+    with open_session(options, CONTINUES) as session:
+        if not session.backup.status().disabling:
+            raise Refused(
+                "no `disable` was interrupted; nothing was changed",
+                Exit.CONFLICT,
+                "nothing-to-cancel",
+            )
+        session.backup.abandon()
+        after = session.backup.status(ask_vault=True)
+        session.report(as_dict(after), "Backups stay on.")
+        if not session.report_replaced():
+            session.report_lock(after.lock)
+
+
+def disable(
+    options: BackupVaultOptions, *, delete_copies: bool | None, delete_vault_key: bool, yes: bool
+) -> None:
+    """Delete this device's key. Its backups and the vault's key go only if the user wants that."""
+    with open_session(options, CONTINUES) as session:
+        before = session.backup.status()
+        if before.mode == "off" and before.unfinished is None:
+            raise NotEnabled("backups are off on this device already")
+        if before.mode == "digits" and before.unfinished is None:
+            refuse_unused("64 digits protect the key", delete_vault_key=delete_vault_key)
+        delete = _ask_about_copies() if delete_copies is None else delete_copies
+        if before.mode == "digits":
+            say("The backups that stay can be opened only with the 64 digits.")
+        if delete_vault_key:
+            say(CONSEQUENCE, style="yellow")
+        elif before.mode == "password":
+            delete_vault_key = _ask_about_key(session, yes=yes)
+        prompts.require_yes("Disable backups, and delete the key from this device?", yes=yes)
+        if before.mode == "password" and delete_vault_key:
+            check_vault_options(session)
+        if delete and storage_folder(session.settings) is None:
+            say("Looking for backups of other devices; this can take a minute …")
+        ended = session.backup.disable(delete_copies=delete, delete_vault_key=delete_vault_key)
+        last_run.erase(session.profile)
+        vault = ", the key in the vault" if ended.record_deleted else ""
+        removed = f", {plural(ended.removed_objects, 'object')} in the storage"
+        copies = removed if delete else ". The backups in the storage stay"
+        text = f"Backups are off. Deleted: the key on this device{vault}{copies}."
+        session.report(as_dict(ended), text)
+        say_some(ended.notices)
+
+
+def _ask_about_key(session: Session, *, yes: bool) -> bool:
+    """Whether the user gives up the password's key, in the vault or as this device's last copy."""
+    status = session.backup.status(ask_vault=True)
+    session.report_lock(status.lock)
+    code = status.lock.code if status.lock and status.key_present else None
+    if code in {*KEY_LOST, "replaced"}:
+        say(LAST_COPY, style="yellow")
+    if yes or not can_ask():
+        return False
+    say(CONSEQUENCE, style="yellow")
+    if code not in KEY_LOST:
+        return confirm("Delete the key in the vault too?")
+    if not confirm("Give up the key all the same?"):
+        raise Failure("nothing was changed", Exit.CANCELLED)
+    return True
+
+
+def _ask_about_copies() -> bool:
+    """Whether the user wants this device's backups to be deleted."""
+    if not can_ask():
+        raise typer.BadParameter(
+            "there is no terminal to ask about the stored backups:"
+            " give --delete-copies or --keep-copies"
+        )
+    say("What is to happen to the backups of this device in the storage?")
+    return choose("Which", ["delete", "keep"]) == "delete"
