@@ -43,7 +43,7 @@ GROUPS: Final = {
     "certs": "Issue, renew and show certificates.",
     "audit": "Export, show, verify and prune the audit trail.",
     "record": "Store a backup key under a password, and recover it.",
-    "backup": "Back up and restore your own files. To back up the vault, use 'cluster backup'.",
+    "backup": "Back up your own files. For the vault, use 'cluster backup'.",
     "chaos": "Check the safety rules under faults, in a test vault or your own.",
     "debug": "Collect diagnostic data.",
 }
