@@ -1,9 +1,12 @@
 """Drives one node's Raft host in asyncio: ticks, turns, callbacks, and frames from the links.
 
 A tick comes every 100 ms, and missed ones are dropped: after a pause, catching up would start
-elections while heartbeats wait unread. One turn handles all frames that arrive in one round of the
-loop. An exception in the host, in a tick or after a commit ends the process with one line (I9). The
-node's own messages (share requests) travel over the same links.
+elections while heartbeats wait unread. Of successive late ticks, every second is dropped too. A
+busy loop has a tick in each round, and a timeout must outlast the rounds that an answer takes.
+
+One turn handles all frames that arrive in one round of the loop. An exception in the host, in a
+tick or after a commit ends the process with one line (I9). The node's own messages (share requests)
+travel over the same links.
 """
 
 from __future__ import annotations
@@ -186,6 +189,7 @@ class Runtime:
         self._turn_scheduled = False
         self._tick: asyncio.TimerHandle | None = None
         self._next_tick = self._next_disk_check = 0.0
+        self._late_ticks = 0
         self._store = store
         self._room = SpaceLevel.ENOUGH
         self._fail_stop = FailStop(on_fatal)
@@ -314,7 +318,9 @@ class Runtime:
             self._next_disk_check = now + IDLE_DISK_CHECK_S - TICK_S / 2
             self._halt_without_store()
             self._call_host(self._check_disk_space)
-        self._call_host(self._host.on_tick)
+        self._late_ticks = self._late_ticks + 1 if late_s > TICK_S / 2 else 0
+        if self._late_ticks == 0 or self._late_ticks % 2:
+            self._call_host(self._host.on_tick)
         if turn_now:
             self._turn()
         self._next_tick += TICK_S

@@ -259,6 +259,25 @@ async def test_event_loop_stalls_are_measured_and_missed_ticks_are_dropped(vault
     assert len(ticks) - before <= on_time + 2, "missed ticks must not be made up for"
 
 
+@pytest.mark.parametrize(
+    ("late", "counted"),
+    [("......", "++++++"), (".L.L.L", "++++++"), ("LLLLLL", "+-+-+-"), ("LL.LLL", "+-++-+")],
+)
+async def test_only_every_second_of_successive_late_ticks_counts(vault, monkeypatch, late, counted):
+    """Otherwise a node that is short of CPU time would blame its leaders and its disk."""
+    runtime, seen = vault.nodes[1].runtime, []
+    now = asyncio.get_running_loop().time()
+    with monkeypatch.context() as patch:
+        patch.setattr(runtime._loop, "time", lambda: now)
+        patch.setattr(runtime._host, "on_tick", lambda: seen.__setitem__(-1, "+"))
+        for each in "." + late:
+            seen.append("-")
+            runtime._tick.cancel()
+            runtime._next_tick = now - TICK_S * (0.6 if each == "L" else 0.4)
+            runtime._run_tick()
+    assert "".join(seen[1:]) == counted
+
+
 async def test_a_replacement_node_gets_the_log_the_ledger_and_a_vote_over_real_links(
     tmp_path: Path,
 ) -> None:
