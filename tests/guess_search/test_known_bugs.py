@@ -1,4 +1,4 @@
-"""The searches find the bug bank's bugs that guess-search.md, Known bugs, says they find."""
+"""The searches find the bug bank's bugs in the state machine, the ledger and the snapshots."""
 
 from __future__ import annotations
 
@@ -9,23 +9,40 @@ import sys
 
 import pytest
 
-from tests.support import ROOT
 from tools import bugbank
 from tools.guess_search.product import AGREEMENT
 
-PAGE = (ROOT / "docs/internals/guess-search.md").read_text()
-FOUND_BY = dict(re.findall(r"(?m)^\| (\d\d-\S+) \| (?:`(\S+)`|none: .*) \|$", PAGE))
+FOUND_BY = {
+    "05-count-lost-in-snapshot": None,  # it is in the reading of the file
+    "06-retry-charged-twice": "honest-log",
+    "08-lock-only-in-memory": "honest-log",
+    "15-deduplication-lost-in-snapshot": None,  # it is in the reading of the file
+    "16-proof-resets-another-registration": "honest-log",
+    "17-expire-erases-a-proven-record": "honest-log",
+    "20-registration-retry-resets": "honest-log",
+    "21-old-registration-activated-again": "honest-log",
+    "23-ledger-replaced-by-snapshot": "forged-log",
+    "24-proof-without-era": "honest-log",
+    "26-late-delete-obeyed": "honest-log",
+    "33-grace-of-another-era-counts": None,  # it is in the clock of the grace period
+    "37-list-not-filled": "honest-log",
+    "38-era-not-lifted": "honest-log",
+    "39-pending-kept": "honest-log",
+    "43-proof-unblocks-stolen-token": None,  # it is in the sign-ins
+    "54-second-ending-keeps-old-place": None,  # it is in the lists of locks and deletions
+}
+"""A search finds a bug when the patched product differs from the model."""
 SEARCHED_FILES = re.compile(r"(?m)^\+\+\+ b/cluster/(state_machine/|snapshots/contents)")
 BUGS = [bug for bug in bugbank.bugs() if SEARCHED_FILES.search(bug.path.read_text())]
 
 
-def test_the_page_lists_every_bug_in_these_files():
+def test_the_table_lists_every_bug_in_these_files():
     assert list(FOUND_BY) == [bug.name for bug in BUGS]
 
 
 @pytest.mark.search
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
-def test_a_search_finds_the_bug_if_the_page_says_so(bug, tmp_path):
+def test_a_search_finds_the_bug_if_the_table_says_so(bug, tmp_path):
     bugbank.copy_tree(tmp_path)
     assert not bugbank.apply(bug, tmp_path)
     finder = FOUND_BY[bug.name]
