@@ -94,6 +94,7 @@ def test_names_and_labels_keep_prometheus_conventions(answers):
         assert re.fullmatch(r"quorumvault_[a-z][a-z_]*[a-z]", family.name)
         assert family.documentation.endswith("."), family.name
         assert "_ms" not in family.name
+        assert metrics_page.shown(family).endswith("_total") == (family.type == "counter")
         for sample in family.samples:
             assert sample.labels.keys() <= LABELS, sample
             assert all(len(value) <= 64 for value in sample.labels.values()), sample

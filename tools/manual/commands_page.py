@@ -39,7 +39,7 @@ Commands and nodes refuse invalid input before they contact the vault or an HSM,
 - A password file has one line in UTF-8, with at most one final newline. Spaces and quotes are part
   of the [password](../apps/sdks.md#passwords). In a PIN file, white space around the PIN is
   ignored. If the name of either file ends in `.verbatim`, it is read
-  [as release 0.1.0 read it](older-releases.md#notes-on-010).
+  [as release 0.1.0 read it](older-releases.md).
 - A prompt for a secret removes the terminal's markers around pasted text, and asks again if a
   control character remains. A password with such codes must
   [come from a file](../backup/troubleshooting.md#the-right-password-is-refused). On a terminal,

@@ -32,10 +32,13 @@ the alerts on these metrics, and [Monitor](../operate/monitor.md) shows how to c
 
 Every node reports the same totals for metrics that say "in the whole vault", so take their `max`
 over the nodes. A client request is counted only by the node that answered it, so take the `sum` of
-request metrics. Labels are shown in braces.
+request metrics.
 
-| Metric | Type | Meaning |
-|---|---|---|
+A metric whose name ends in `_total` is a counter. Any other is a gauge, unless the table gives
+another type. Labels are shown in braces.
+
+| Metric | Meaning |
+|---|---|
 """
 _TAIL: Final = """
 These counters of the [Raft layer](../spec/raft-host.md) are for debugging: {internal}.
@@ -93,4 +96,5 @@ def shown(family: Metric) -> str:
 def _line(family: Metric) -> str:
     labels = sorted({label for sample in family.samples for label in sample.labels} - {"le"})
     braces = f"{{{','.join(labels)}}}" if labels else ""
-    return f"| `{shown(family)}{braces}` | {family.type} | {family.documentation} |"
+    kind = "" if family.type in ("counter", "gauge") else f" ({family.type})"
+    return f"| `{shown(family)}{braces}`{kind} | {family.documentation} |"

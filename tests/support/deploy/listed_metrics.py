@@ -16,7 +16,7 @@ PARTS = {"histogram": ("_bucket", "_sum", "_count"), "summary": ("_sum", "_count
 def names() -> set[str]:
     """Every name that a query may use, with those of the probe."""
     text = PAGE.read_text()
-    rows = re.findall(r"^\| `(\w+)\S*` \| (\w+) \|", text, re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)\S*`(?: \((\w+)\))? \|", text, re.MULTILINE)
     assert len(rows) > 50
     found = {name + part for name, kind in rows for part in PARTS.get(kind, ("",))}
     found = found.union(*map(metrics_page.names, ProbeMetrics().registry.collect()))
