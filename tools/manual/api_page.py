@@ -35,8 +35,9 @@ on a running node returns the same API as OpenAPI 3.1. The client protocol has
 """
 _PROBLEMS: Final = """Every failure is `application/problem+json` (RFC 9457) with the fields `type`
 (`urn:quorumvault:problem:<code>`), `title`, `status`, `code`, `detail` (the field or the cause, and
-the next step), `retryable`, `charged`, and `guesses_remaining` if it is known. 429 and 503 have a
-`Retry-After`. It is 0 if `busy` refuses an attempt that may be a
+the next step), `retryable`, `charged`, and `guesses_remaining` if it is known.
+Only 429, 500 and 503 are retryable.
+The statuses 429 and 503 have a `Retry-After`. It is 0 if `busy` refuses an attempt that may be a
 [late copy](../spec/state-machine.md#late-copies): send the request again at once. A request that
 was [turned away](../spec/state-machine.md#admission) because the vault has too many calls also has
 `overloaded: true`.
@@ -106,11 +107,8 @@ def _call(path: str, method: str, call: Json, common: list[str]) -> str:
 
 
 def _problems() -> str:
-    rows = [
-        f"| {kind.status} | `{code}` | {kind.title} | {'yes' if kind.retryable else 'no'} |"
-        for code, kind in KINDS.items()
-    ]
-    return "\n".join(["| status | code | meaning | retry |", "|---|---|---|---|", *rows])
+    rows = [f"| {kind.status} | `{code}` | {kind.title} |" for code, kind in KINDS.items()]
+    return "\n".join(["| status | code | meaning |", "|---|---|---|", *rows])
 
 
 def page() -> str:

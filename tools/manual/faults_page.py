@@ -45,7 +45,7 @@ Two faults wait for each other only if both act on the process or the disk of on
 The demo, `LocalVault` and `chaos run` run the nodes as *processes*. `chaos run --driver docker`
 runs them in *containers* of its own, and `chaos sim` in the
 [simulator](../internals/testing.md#the-simulator). `ComposeVault` and `chaos inject --compose` act
-on your *stack*.
+on your *stack*. *All* means these four.
 
 | fault | effect | works with | [processes need](#what-processes-need) |
 |---|---|---|---|
@@ -94,10 +94,11 @@ def _row(kind: type[f.Kind]) -> str:
         f"stack{as_root}": works_without(containers.NEVER | NOT_ON_A_STACK),
         "simulator": kind not in f.NOT_SIMULATED,
     }
+    works_with = [place for place, works in places.items() if works]
     cells = (
         f"`{usage(kind)}`",
         " ".join(str(kind.__doc__).split()),
-        ", ".join(place for place, works in places.items() if works),
+        "all" if all(places.values()) and not as_root else ", ".join(works_with),
         ", ".join(need for need, flags in NEEDS.items() if has_processes and kind.needs & flags),
     )
     return f"| {' | '.join(cells)} |\n"

@@ -190,6 +190,9 @@ def _signature(name: str, function: Any) -> list[str]:
             continue
         if each.kind is each.KEYWORD_ONLY and not any(item.startswith("*") for item in items):
             items.append("*")
+        if each.annotation == type(each.default).__name__:  # the default shows the type
+            items.append(f"{each.name}={_value(each.default)}")
+            continue
         default = "" if each.default is each.empty else f" = {_value(each.default)}"
         stars = {each.VAR_POSITIONAL: "*", each.VAR_KEYWORD: "**"}.get(each.kind, "")
         items.append(f"{stars}{each.name}: {each.annotation}{default}")
