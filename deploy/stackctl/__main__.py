@@ -40,6 +40,8 @@ def main(command: str = "", *options: str) -> int:
     os.umask(0o022)  # the containers' users read mounted folders; the stack's own has mode 0700
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
+        for warning in env_file.warnings(DEPLOY / ".env"):
+            say(warning)
         usual = env_file.read(DEPLOY / ".env").get("COMPOSE_PROJECT_NAME")
         named = settings.PROJECT.read(os.environ) or settings.COMPOSE_PROJECT.read(os.environ)
         project = named or usual or settings.DEFAULT_PROJECT

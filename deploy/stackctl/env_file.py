@@ -2,7 +2,8 @@
 
 Plain Compose must make the same containers as `make up`, or it would replace all of them. So every
 setting that differs from the default of the compose file is written to `.env`, and an edit of that
-file counts as a setting.
+file counts as a setting. Compose cannot be asked for the values: version 1.29 prints them only as
+folded YAML, which the standard library does not read.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 _ASSIGNMENT: Final = re.compile(
     r"""\s*(?:export\s+)?(\w+)\s*=\s*(?:'(.*?)'|"(.*?)"|(.*?))(?:\s+#.*)?\s*"""
 )
+_DOUBTFUL: Final = re.compile(r"\s*(?:export\s+)?((?:QUORUMVAULT|COMPOSE)_\w+)\s*(:|=[^'#]*\$)")
+"""The settings that the versions of Compose read in different ways, or expand."""
 _UNCHANGED: Final = (*PERMANENT, "ports", "image", "monitoring_image", "backup_keep")
 """The settings whose value is that of the variable QUORUMVAULT_NAME."""
 
@@ -69,6 +72,16 @@ def read(path: Path) -> dict[str, str]:
     """The variables of the file."""
     matches = filter(None, map(_ASSIGNMENT.fullmatch, _lines(path)))
     return {each[1]: each[2] or each[3] or each[4] or "" for each in matches}
+
+
+def warnings(path: Path) -> list[str]:
+    """A warning for each setting that may mean something else to Compose than to `read`."""
+    return [
+        f"warning: {path}, line {number}: make and Compose may read {match[1]} differently. "
+        f"Write {match[1]}='VALUE', without variables"
+        for number, line in enumerate(_lines(path), 1)
+        if (match := _DOUBTFUL.match(line))
+    ]
 
 
 def update(path: Path, variables: Mapping[str, str]) -> None:

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from quorumvault_admin.errors import InvalidInputError
+from quorumvault_admin.site.env_file import EnvFile
 from tests.support import ROOT
 from tests.support.deploy.operator import BASH
 
@@ -182,6 +184,31 @@ def test_a_node_that_a_step_has_stopped_does_not_return_after_a_boot(program, ve
     [ "$1" != compose ] || echo "$2" >calls"""
     run("site", "apply", program=program, then=docker)
     assert Path("machine/calls").read_text() == f"{verb}\n"
+
+
+@as_root
+@pytest.mark.parametrize(
+    "line",
+    [
+        "SEAT_FOLDER={}",
+        '\ufeffexport SEAT_FOLDER = "{}" # the second disk\r',
+        "SEAT_FOLDER=/old\nSEAT_FOLDER='{}'",
+        "# SEAT_FOLDER={}",
+        "SEAT_FOLDER: {}",
+        "SEAT_FOLDER=/old\nSEAT_FOLDER: {}",
+        "SEAT_FOLDER={}/${{USER}}",
+    ],
+)
+def test_the_script_mounts_the_folder_that_the_image_reads_and_leaves_refusals_to_it(line):
+    path = Path("machine/.env")
+    path.parent.mkdir()
+    path.write_bytes(line.format(Path("spare").absolute()).encode() + b"\n# Z\xfcrich\n")
+    try:
+        wanted = EnvFile(path).get("SEAT_FOLDER").split()
+    except InvalidInputError:
+        wanted = []
+    done = run("site", "erase")
+    assert (done.returncode, re.findall(r'"target=(.*)"', done.stdout)[2:]) == (0, wanted)
 
 
 @as_root
