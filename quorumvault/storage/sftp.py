@@ -52,7 +52,7 @@ def open_sftp(
     names, port = f"{url['host']}{login.get('username')}", str(login.get("port") or 22)
     if not names.isprintable() or not port.isdecimal() or int(port) > 0xFFFF:
         raise StorageError("the host, user name or port of the SFTP server is invalid: correct it")
-    if not (policy := _POLICIES.get(login.get("host_key_policy") or "auto_add")):
+    if not (policy := _POLICIES.get(str(login.get("host_key_policy") or "auto_add"))):
         raise StorageError(f"the option host_key_policy must be one of {', '.join(_POLICIES)}")
     login = {name: login[name] for name in login.keys() - {"skip_instance_cache", "temppath"}}
     with contextlib.ExitStack() as on_failure:

@@ -68,6 +68,7 @@ def test_a_setting_that_ssh_does_not_know_is_left_to_the_built_in_login(user):
 def test_the_option_for_a_host_key_policy_is_followed(user):
     user.prepare("add user")
     assert "must be one of auto_add, warning" in user.refusal(host_key_policy="rejekt")
+    assert "must be one of auto_add, warning" in user.refusal(host_key_policy=["reject"])
     with pytest.raises(StorageError, match="not found in known_hosts"):
         user.connect(host_key_policy="reject")
     assert not user.refusal(host_key_policy="auto_add")
