@@ -111,6 +111,7 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         retry_after_s: replaces the default Retry-After of a retryable problem.
         allow: the methods of the path, for 405.
         bearer_error: the error code of a 401, if the request had a token (RFC 6750, section 3.1).
+        claim: the part of a token that failed its check. The name never comes from the token.
         overloaded: the request got no turn, because more calls arrive than the vault can serve.
 
     """
@@ -125,6 +126,7 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         retry_after_s: int | None = None,
         allow: str | None = None,
         bearer_error: str | None = None,
+        claim: str = "",
         overloaded: bool = False,
     ) -> None:
         super().__init__(detail)
@@ -135,6 +137,7 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         self.retry_after_s = retry_after_s
         self.allow = allow
         self.bearer_error = bearer_error
+        self.claim = claim
         self.overloaded = overloaded
 
     @property

@@ -21,7 +21,7 @@ import ssl
 import threading
 import time
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import zip_longest
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -82,6 +82,10 @@ class HttpResponse:
 
 class OtherNode(Silent):
     """The listener has the certificate of another node, so nothing was sent to it."""
+
+
+class Stalled(Silent):
+    """The listener accepted the connection, but TLS did not finish in time."""
 
 
 class Rejected(Silent):
@@ -293,7 +297,7 @@ async def _send(
         failure = _silent(error.cause)
         if not server.address:  # A caller that has chosen the address names it itself.
             reason = error.describe(lambda each: _silent(each).reason)
-            failure = type(failure)(cut(reason, len(error.errors) * MAX_REASON))
+            failure = replace(failure, reason=cut(reason, len(error.errors) * MAX_REASON))
         raise _UnansweredError(failure) from error
     except TimeoutError as error:
         seconds = limits.read_s if isinstance(error, aiohttp.ServerTimeoutError) else limits.total_s
@@ -342,6 +346,8 @@ def _silent(error: BaseException) -> Silent:
         return Silent(f"{cut(str(error.url), MAX_REASON)}: not an HTTP URL")
     if isinstance(error, dial.WrongServerError):
         return OtherNode(str(error), bad_certificate=True)
+    if isinstance(error, dial.HandshakeTimeoutError):
+        return Stalled(cut(str(error), MAX_REASON))
     if isinstance(error, aiohttp.ClientPayloadError):
         return _CUT
     if isinstance(error, aiohttp.ServerDisconnectedError):

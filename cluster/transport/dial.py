@@ -54,6 +54,10 @@ class WrongServerError(OSError):
     """The certificate is valid, but it is not that of the server that the caller wants."""
 
 
+class HandshakeTimeoutError(TimeoutError):
+    """The server has accepted the connection, but TLS did not finish in time."""
+
+
 def failure_reason(error: BaseException) -> str:
     """Return why a request failed, if possible as the system's own text ("Connection refused").
 
@@ -105,7 +109,8 @@ def _rank(error: Exception) -> int:
         return 3
     if isinstance(error, ssl.SSLError):
         return 0
-    return 1 if isinstance(error, WrongServerError | ConnectionResetError) else 2
+    was_reached = isinstance(error, WrongServerError | ConnectionResetError | HandshakeTimeoutError)
+    return 1 if was_reached else 2
 
 
 class Destination(NamedTuple):
@@ -217,7 +222,9 @@ class _Race(Generic[T]):
 
     def _timeout_error(self, destination: Destination) -> TimeoutError:
         reason = f"no answer within {self._limit_s:g} s"
-        return TimeoutError(f"{reason}: {NO_TLS}" if destination in self._connected else reason)
+        if destination in self._connected:
+            return HandshakeTimeoutError(f"{reason}: {NO_TLS}")
+        return TimeoutError(reason)
 
 
 async def _connect_tcp(destination: Destination) -> socket.socket:

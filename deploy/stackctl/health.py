@@ -69,17 +69,13 @@ def problem_at(port: int) -> Problem | None:
     status = _status(port)
     if status.get("ready"):  # It has become ready between the two requests.
         return None
-    return Problem(why, _is_drained(status, why))
+    is_drained = bool(status) and status["draining"] and not status["leaving"]
+    return Problem(why, is_drained and status["checks"]["quorum"]["ok"])
 
 
-def _is_drained(status: dict[str, Any], failed_checks: str) -> bool:
-    """Decide by the node's status report. The text counts only if the node gives no such report."""
-    try:
-        return bool(
-            status["draining"] and not status["leaving"] and status["checks"]["quorum"]["ok"]
-        )
-    except KeyError:
-        return "[-] serving: drained" in failed_checks and "[-] quorum:" not in failed_checks
+def is_stuck(port: int) -> bool:
+    """Whether the node at this ops port gives no status report, or has halted."""
+    return bool(_status(port).get("halted", True))
 
 
 def _status(port: int) -> dict[str, Any]:
@@ -98,7 +94,7 @@ def _get(port: int, path: str) -> tuple[http.client.HTTPResponse, bytes]:
         return answer, answer.read()
 
 
-def why_not_ready(port: int, path: str = "/readyz") -> str:
+def why_not_ready(port: int, path: str) -> str:
     """The failed checks at a published port; empty if it is ready."""
     try:
         answer, body = _get(port, path)

@@ -95,11 +95,11 @@ def _signed_part(token: str) -> str:
 
 
 def _refused(claim: str, cause: str, step: str, error: str | None = "invalid_token") -> Problem:
-    return Problem(Code.TOKEN, f"{claim}: {cause}; {step}", bearer_error=error)
+    return Problem(Code.TOKEN, f"{claim}: {cause}; {step}", bearer_error=error, claim=claim)
 
 
 def _forbidden(claim: str, cause: str, step: str) -> Problem:
-    return Problem(Code.FORBIDDEN, f"{claim}: {cause}; {step}")
+    return Problem(Code.FORBIDDEN, f"{claim}: {cause}; {step}", claim=claim)
 
 
 class Tokens:
@@ -179,8 +179,7 @@ class Tokens:
             tenant, key = self._signer(token, parsed, tenants)
             caller = self._caller(token, parsed["payload"], tenant)
         except Problem as problem:
-            # A refusal begins with the name of a claim, which never comes from the token.
-            self._on_result(tenants[0].name, problem.detail.partition(": ")[0])
+            self._on_result(tenants[0].name, problem.claim)
             raise
         self._cache[digest] = caller, tenant, key
         while len(self._cache) > MAX_CACHED:
@@ -374,6 +373,7 @@ def _key_is_missing(failure: Failure | None) -> Problem:
         Code.ISSUER_UNAVAILABLE,
         f"kid: this node does not have that key, and {cause}; nothing was charged; {step}",
         retry_after_s=REPAIR_RETRY_AFTER_S if needs_repair else None,
+        claim="kid",
     )
 
 

@@ -59,6 +59,9 @@ class StorageUnreachable(StorageError):
 class StorageDenied(StorageError):
     """The provider rejects the credentials, or they lack a permission."""
 
+    _ssh_login: typing.Literal["refused", "too-many-keys"] | None = None
+    """Set if an SSH server accepted no key or password, so that other keys may succeed."""
+
 
 class StorageFull(StorageError):
     """The storage has no space left."""

@@ -16,7 +16,6 @@ from quorumvault.storage.ssh_config import USER_CONFIG
 if TYPE_CHECKING:
     from quorumvault.storage.urls import StorageUrl
 
-NO_CREDENTIAL: Final = "accepted no key or password."
 TOO_MANY_KEYS: Final = "It hung up after too many attempts; set IdentitiesOnly."
 NETWORK: Final = re.compile(
     r"Connection refused|timed out|is unreachable|is down|No route to host|Could not resolve"
@@ -29,7 +28,9 @@ _NOISE: Final = re.compile(r"[@*]|Warning: Permanently added|no such identity")
 _KEY_PROBLEM: Final = re.compile(r"Load key |Permissions 0|.* disabled to avoid man-in-the-middle")
 
 
-def no_credential(location: StorageUrl, findings: list[str]) -> StorageDenied:
+def no_credential(
+    location: StorageUrl, findings: list[str], *, too_many: bool = False
+) -> StorageDenied:
     """The error for a refused login, with the sentences that may explain it."""
     advice = (
         f"Check the credentials: name the key as IdentityFile in {USER_CONFIG}, or in the storage"
@@ -37,8 +38,10 @@ def no_credential(location: StorageUrl, findings: list[str]) -> StorageDenied:
     )
     if urlsplit(location.address).password:
         advice += ". A password in the URL is not percent-decoded, so prefer the option password"
-    sentences = [location.safe_url, NO_CREDENTIAL, *dict.fromkeys(findings), advice]
-    return StorageDenied(" ".join(sentences))
+    refusal = f"{location.safe_url} accepted no key or password."
+    error = StorageDenied(" ".join([refusal, *dict.fromkeys(findings), advice]))
+    error._ssh_login = "too-many-keys" if too_many else "refused"  # noqa: SLF001 - not for apps
+    return error
 
 
 def no_sftp(url: str, why: str) -> StorageDenied:
@@ -73,8 +76,9 @@ def explain(
         )
     if refusal := re.search(r".*: Permission denied \(.*|.*[Tt]oo many authentication", output):
         findings = [each for each in lines if _KEY_PROBLEM.match(each)]
-        findings.append(TOO_MANY_KEYS if "too many" in refusal[0].lower() else refusal[0])
-        return no_credential(location, [*map(location.redact, findings)])
+        too_many = "too many" in refusal[0].lower()
+        findings.append(TOO_MANY_KEYS if too_many else refusal[0])
+        return no_credential(location, [*map(location.redact, findings)], too_many=too_many)
     if "Unable to negotiate" in output:
         return StorageDenied(
             f"{url} shares no algorithm with ssh: {quoted}. Update the server, or allow its"

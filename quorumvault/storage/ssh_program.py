@@ -72,7 +72,7 @@ def log_in(
         try:  # a key may still get in
             return _try_keys(location, command, options, login_s)
         except StorageDenied as error:
-            if ssh_errors.NO_CREDENTIAL not in str(error):
+            if not error._ssh_login:  # noqa: SLF001 - not for apps
                 raise
         raise ssh_host_keys.password_withheld(command.name, command.withheld)
 
@@ -86,9 +86,10 @@ def _try_keys(
     try:
         return _Ssh(location, command, options, first).open(login_s)
     except StorageDenied as error:
-        then = named if ssh_errors.TOO_MANY_KEYS in str(error) and first != named else every
+        login = error._ssh_login  # noqa: SLF001 - not for apps
+        then = named if login == "too-many-keys" and first != named else every
         agent = options.get("allow_agent", True) and os.environ.get("SSH_AUTH_SOCK")
-        if then == first or not (agent or every) or ssh_errors.NO_CREDENTIAL not in str(error):
+        if then == first or not (agent or every) or not login:
             raise
     return _Ssh(location, command, options, then).open(login_s)
 

@@ -65,8 +65,8 @@ class NodeFacts(Struct, frozen=True):
     """For how long the client listener's certificate is valid in all."""
     addresses: dict[str, list[AddressResult]] = {}
     """The result of `address_check.try_each`, by listener."""
-    bad_certificate: bool = False
-    """A certificate may be why the admin listener does not answer."""
+    silences: dict[str, Silent] = {}
+    """How the client or the admin listener has failed, if it gave no usable answer."""
 
     @property
     def name(self) -> str:
@@ -114,6 +114,7 @@ def _facts(
     key_exchange: str | None,
 ) -> NodeFacts:
     status = status_of(node.node, admin)
+    answers = {"client": client, "admin": status}
     clocks = [
         each.clock_ahead_s
         for each in (client, admin, ops)
@@ -130,7 +131,7 @@ def _facts(
         not_after=None if shown is None else shown.not_valid_after_utc,
         clock_ahead_s=min(clocks, key=abs, default=None),
         report=None if isinstance(status, Silent) else status,
-        bad_certificate=isinstance(status, Silent) and status.bad_certificate,
+        silences={key: each for key, each in answers.items() if isinstance(each, Silent)},
         key_exchange=key_exchange,
         validity=None if shown is None else validity(shown),
     )

@@ -18,7 +18,7 @@ from node.monitoring.alarms import unequal_settings
 from node.monitoring.capacity import WARNING_SHARE
 from node.monitoring.judge import judge as judge_cluster
 from node.monitoring.verdict import NodeLocation, Silent, ranges
-from quorumvault_admin import address_check
+from quorumvault_admin import address_check, https
 from quorumvault_admin.doctor import key_exchange
 from quorumvault_admin.doctor.judge import CERTIFICATE_WARN_DAYS, fail, ok, too_long, warn
 from quorumvault_engines.version import describe
@@ -52,7 +52,7 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
     found = judge_cluster(
         [NodeLocation(each.node, each.seat, each.dc) for each in nodes],
         {
-            each.node: each.report or Silent(each.admin, bad_certificate=each.bad_certificate)
+            each.node: each.report or each.silences.get("admin", Silent(each.admin))
             for each in nodes
         },
     )
@@ -112,7 +112,7 @@ def _silent_listener(node: NodeFacts, name: str) -> Finding:
     if address_check.is_out_of_reach(tried := node.addresses.get(name, [])):
         step = "check this machine's network, or run this on a machine that has that IP version"
         return warn(check, f"{node.name} at {tried[0]}", step)
-    return fail(check, f"{node.name}: {error}", _next_step(error))
+    return fail(check, f"{node.name}: {error}", _next_step(node.silences.get(name)))
 
 
 def addresses(nodes: Sequence[NodeFacts]) -> list[Finding]:
@@ -150,12 +150,12 @@ def key_exchanges(nodes: Sequence[NodeFacts]) -> list[Finding]:
     return [key_exchange.finding(partners)] if partners else []
 
 
-def _next_step(error: str) -> str:
-    if NO_TLS in error:
+def _next_step(answer: Silent | None) -> str:
+    if isinstance(answer, https.Stalled):
         return TEST_THE_MTU
-    if "certificate has expired" in error:
+    if isinstance(answer, https.Expired):
         return f"{RENEW}. Do not restart it: its open links to other nodes may still work"
-    if "certificate" in error.lower():
+    if answer and answer.bad_certificate and answer != https.CLOSED_AFTER_HANDSHAKE:
         return f"its certificate does not match its address or your ca_file: {ON_ITS_MACHINE}"
     return f"check that it runs and that no firewall blocks it: {ON_ITS_MACHINE}"
 

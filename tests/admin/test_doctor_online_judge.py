@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from cluster.transport.tcp import NO_TLS
 from node.monitoring.status_report import CertificateLine, HsmReport, SpaceReport
+from node.monitoring.verdict import Silent
+from quorumvault_admin import https
 from quorumvault_admin.doctor.facts import Finding, Level
 from quorumvault_admin.doctor.gather_online import NodeFacts
 from quorumvault_admin.doctor.judge_online import judge
@@ -107,20 +109,26 @@ def test_without_reports_only_the_listeners_are_judged():
     assert found == {f"admin listener node {node}": "fail" for node in DCS}
 
 
-def test_an_untrusted_certificate_has_its_own_next_step():
-    reason = "[SSL: CERTIFICATE_VERIFY_FAILED] unable to get local issuer certificate"
-    assert "ca_file" in text(judge(five(client=reason), NOW), "client listener node 3")
+@pytest.mark.parametrize("name", ["client", "admin"])
+@pytest.mark.parametrize(
+    ("answer", "step"),
+    [
+        (https.Rejected("why", bad_certificate=True), "ca_file"),
+        (https.Expired("why", bad_certificate=True), "Do not restart it"),
+        (https.Stalled("why"), "PeerLinkDown.md, Large packets"),
+        (https.CLOSED_AFTER_HANDSHAKE, "firewall"),
+        (Silent("certificates.example has no address"), "firewall"),
+    ],
+)
+def test_the_kind_of_a_failure_decides_the_next_step(name, answer, step):
+    nodes = five(**{name: answer.reason}, silences={name: answer})
+    assert step in text(judge(nodes, NOW), f"{name} listener node 3")
 
 
 def test_tls_that_does_not_finish_leads_to_the_test_of_large_packets():
     reason = f"no answer within 4 s: {NO_TLS}"
     cut_off = saying(lambda told: with_peers(told, {1}, connected=False, last_error=reason))
-    for nodes, check in (
-        (five(client=reason), "client listener node 3"),
-        (five(admin=reason), "admin listener node 3"),
-        (cut_off, "link node 3 to 1"),
-    ):
-        assert "PeerLinkDown.md, Large packets" in text(judge(nodes, NOW), check)
+    assert "PeerLinkDown.md, Large packets" in text(judge(cut_off, NOW), "link node 3 to 1")
 
 
 def test_missing_ops_addresses_are_not_a_problem():

@@ -21,7 +21,7 @@ import trustme
 
 from cluster.transport import dial
 from node.monitoring.verdict import Silent
-from quorumvault_admin import debug_bundle
+from quorumvault_admin import debug_bundle, https
 from quorumvault_admin.client import ClusterNode
 from quorumvault_admin.https import HttpResponse, Rejected, get_all, request
 from quorumvault_engines.tls import new_context
@@ -159,6 +159,22 @@ def test_only_an_end_after_the_handshake_may_mean_a_rejected_certificate(end, is
         found = ask(listener.url.replace("http", "https") if is_in_handshake else listener.url)
     assert isinstance(found, Rejected)
     assert found.bad_certificate != is_in_handshake
+
+
+def test_a_certificate_of_an_unknown_authority_counts_as_bad():
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    trustme.CA().issue_cert("127.0.0.1").configure_cert(server)
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        pool.submit(lambda: server.wrap_socket(listener.accept()[0], server_side=True).close())
+        found = ask(f"https://127.0.0.1:{listener.getsockname()[1]}/")
+    assert isinstance(found, Rejected)
+    assert found.bad_certificate
+
+
+def test_a_handshake_without_an_answer_has_its_own_type():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        found = ask(f"https://127.0.0.1:{listener.getsockname()[1]}/", timeout_s=0.5)
+    assert isinstance(found, https.Stalled)
 
 
 def test_a_timeout_in_the_last_moment_of_the_handshake_leaves_no_socket_open(monkeypatch):

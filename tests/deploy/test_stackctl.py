@@ -136,7 +136,7 @@ def test_no_healthy_node_is_restarted_while_another_is_failing(pending, failing,
     )
 
 
-def serve(monkeypatch, reports, *, has_report=True, wording="{name}: {detail}"):
+def serve(monkeypatch, reports, *, wording="{name}: {detail}"):
     """Let each node answer at the port with the number of its seat."""
 
     def get(port, path):
@@ -146,8 +146,6 @@ def serve(monkeypatch, reports, *, has_report=True, wording="{name}: {detail}"):
             failed = {name: each.detail for name, each in report.checks.items() if not each.ok}
             lines = [f"[-] {wording.format(name=name, detail=failed[name])}" for name in failed]
             return SimpleNamespace(status=503 if failed else 200), "\n".join(lines).encode()
-        if not has_report:
-            return SimpleNamespace(status=404), b"not found"
         return SimpleNamespace(status=200), msgspec.json.encode({"status": report})
 
     monkeypatch.setattr(health, "_get", get)
@@ -155,8 +153,8 @@ def serve(monkeypatch, reports, *, has_report=True, wording="{name}: {detail}"):
 
 @pytest.mark.parametrize(
     "answers",
-    [{}, {"wording": "{name} has failed"}, {"has_report": False}],
-    ids=["usual", "other wording", "only text"],
+    [{}, {"wording": "{name} has failed"}],
+    ids=["usual", "other wording"],
 )
 @pytest.mark.parametrize("case", STACK_CASES)
 def test_a_node_is_restarted_by_the_rule_of_production(case, answers, monkeypatch):
@@ -168,11 +166,16 @@ def test_a_node_is_restarted_by_the_rule_of_production(case, answers, monkeypatc
     assert next_to_restart([1], problems) == (1 if is_allowed else None)
 
 
-@pytest.mark.parametrize("has_report", [True, False])
-def test_a_node_that_is_stopping_does_not_count_as_drained(has_report, monkeypatch):
+def test_a_node_that_is_stopping_does_not_count_as_drained(monkeypatch):
     report = changed(failing(five()[1], "serving", "draining"), draining=True, leaving=True)
-    serve(monkeypatch, {1: report}, has_report=has_report)
+    serve(monkeypatch, {1: report})
     assert problem_at(1) == Problem("[-] serving: draining", is_drained=False)
+
+
+def test_only_a_silent_or_halted_node_is_stuck(monkeypatch):
+    waiting = failing(five()[1], "hsm", "the device does not answer")
+    serve(monkeypatch, {1: waiting, 2: changed(five()[2], halted=True), 3: Silent("refused")})
+    assert [*map(health.is_stuck, (1, 2, 3))] == [False, True, True]
 
 
 def test_a_node_that_is_undrained_between_the_two_requests_does_not_count_as_broken(monkeypatch):
@@ -262,6 +265,24 @@ def test_common_spellings_in_an_env_file_are_understood(tmp_path):
     path = tmp_path / ".env"
     path.write_bytes(b'\xef\xbb\xbfA=1\r\n#B=2\r\nexport C = "x y" # why\r\nD=3 # why\r\nE=\r\n')
     assert env_file.read(path) == {"A": "1", "C": "x y", "D": "3", "E": ""}
+
+
+@pytest.mark.parametrize(
+    ("line", "is_doubtful"),
+    [
+        ("COMPOSE_PROJECT_NAME: mine", True),
+        ("COMPOSE_PROJECT_NAME=$USER", True),
+        ('export QUORUMVAULT_PROBE_FOLDER = "${HOME}/probe"', True),
+        ("QUORUMVAULT_BACKUP_URL='sftp://anna:pa$s@nas/x'", False),
+        ("QUORUMVAULT_BACKUP_KEEP=48 # costs $5", False),
+        ("MINE=${USER}", False),
+    ],
+)
+def test_a_setting_that_compose_may_read_differently_gets_a_warning(tmp_path, line, is_doubtful):
+    path = tmp_path / ".env"
+    path.write_bytes(b"# Z\xfcrich\n" + line.encode())
+    places = [each.partition(": make")[0] for each in env_file.warnings(path)]
+    assert places == [f"warning: {path}, line 2"] * is_doubtful
 
 
 @pytest.mark.parametrize("digit", "123456")

@@ -17,6 +17,7 @@ from node.monitoring.status_report import CertificateLine, Counts, NodeView, Ten
 from node.monitoring.verdict import SYNC, Silent
 from quorumvault_admin.doctor import judge_online
 from quorumvault_admin.doctor.gather_online import NodeFacts
+from quorumvault_admin.https import Expired
 from quorumvault_cli.cluster import status_table
 from tests.support.node import five_reports as f
 
@@ -773,6 +774,7 @@ def test_doctor_names_an_expired_certificate_and_its_renewal():
     facts = NodeFacts(
         node=1, seat=1, dc="frankfurt", client="", ops="", not_after=None, clock_ahead_s=None,
         admin="certificate verify failed: certificate has expired", report=None,
+        silences={"admin": Expired("certificate has expired", bad_certificate=True)},
     )  # fmt: skip
     (finding,) = (each for each in judge_online.listeners([facts]) if each.next_step)
     assert "renew" in finding.next_step

@@ -110,17 +110,13 @@ def _undo(machine: Machine) -> None:
         with stack.operator():  # a `make up` during the incident has barred these nodes
             stack.operate("prepare", "--only", *refused)
     # Docker waits up to a minute before it starts a node again that keeps failing.
-    if failing := [f"node-{seat}" for seat in SEATS if _must_restart(stack, seat)]:
+    ports = stack.settings.node_ports
+    if failing := [f"node-{seat}" for seat in SEATS if health.is_stuck(ports(seat)[-1])]:
         run("docker", "restart", "--time=0", *stack.names(*failing))
     run("docker", "start", *stack.names(*NODES, "renew", "backup", "prometheus"))
     stack.refresh()
     health.wait_for(stack, SEATS, "The incident is undone, but the vault has another fault.")
     say("The vault is repaired, and each of the five nodes has served a client.")
-
-
-def _must_restart(stack: Stack, seat: int) -> bool:
-    problem = health.why_not_ready(stack.settings.node_ports(seat)[-1])
-    return "does not answer" in problem or "halted" in problem
 
 
 def abandon(stack: Stack) -> None:
