@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from quorumvault_admin.site.host import Listener, Step
     from quorumvault_admin.site.site_file import SiteFile
 
-TEMPLATES: Final = Path(__file__).parents[3] / "deploy"
+TEMPLATES: Final = Path(__file__).parents[2] / "deploy"
 """The image has these files beside the packages, as the repository does."""
 CONTAINER_USER: Final = (10001, 10001)
 MONITORING_GROUP: Final = 10002
