@@ -38,8 +38,6 @@ PARTS: Final = {
     "link": Part(f.LinkSlow, (100, 200, 400, 800, 3_000, 20_000), 800),
     "lookup": Part(f.LookupSlow, (1_000, 5_000, 10_000), 5_000),
 }
-SPREADS: Final = ((1, 0), (3, 0), (5, 0), (1, 2), (3, 2))
-"""The numbers of slow nodes and of dead nodes."""
 
 
 class Case(NamedTuple):
@@ -73,12 +71,3 @@ class Case(NamedTuple):
             steps += [f.Planned(KILL_MS, f.ResetLinks(node)) for node in slow]
             steps.append(f.Planned(KILL_MS, f.RestartLoop(slow[0], 1, 0)))
         return (*sorted(steps, key=lambda each: each.at_ms), f.Planned(END_MS, f.Heal()))
-
-
-def cases(*parts: str) -> list[Case]:
-    """All cases of these parts."""
-    return [
-        Case(part, ms, slow, dead, flapping)
-        for part in parts
-        for ms, (slow, dead), flapping in product(PARTS[part].degrees_ms, SPREADS, (False, True))
-    ]

@@ -8,15 +8,9 @@ of commands.
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING
 
 from quorumvault_cli import node_run
 from quorumvault_cli.exits import run_program
-
-if TYPE_CHECKING:
-    from quorumvault_cli.program import COMMANDS, GROUPS, PANELS, app, command
-
-__all__ = ["COMMANDS", "GROUPS", "PANELS", "app", "command", "main", "run_program"]
 
 
 def main() -> None:
@@ -27,14 +21,3 @@ def main() -> None:
         from quorumvault_cli import program
 
         run_program(program.run)
-
-
-if not TYPE_CHECKING:  # A type checker that saw this function would accept any name.
-
-    def __getattr__(name: str) -> object:
-        """Import the parser at its first use (PEP 562), because a node does without it."""
-        if name not in __all__:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from quorumvault_cli import program
-
-        return getattr(program, name)

@@ -17,10 +17,10 @@ import typer
 
 from quorumvault_admin.errors import ConflictError, InvalidInputError, translating
 from quorumvault_cli import __main__ as process
-from quorumvault_cli import command, run_program
-from quorumvault_cli.exits import EXIT_CODES, Exit, Failure, failing
+from quorumvault_cli.exits import EXIT_CODES, Exit, Failure, failing, run_program
 from quorumvault_cli.output import print_message
 from quorumvault_cli.presentation import HELP_OPTIONS, tidy_help
+from quorumvault_cli.program import command
 from quorumvault_engines.durable_file import replace_file, sync_directory
 
 if TYPE_CHECKING:

@@ -210,9 +210,3 @@ def _quantile_ms(ascending: Sequence[float], quantile: float) -> float:
     if not ascending:
         return 0.0
     return round(ascending[int(quantile * (len(ascending) - 1))] * 1000, 1)
-
-
-def markdown(rows: list[list[str]]) -> str:
-    """A table whose first row is its head."""
-    head, *body = (f"| {' | '.join(row)} |" for row in rows)
-    return "\n".join((head, "|---" * len(rows[0]) + "|", *body))

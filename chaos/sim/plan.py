@@ -15,7 +15,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from chaos import faults as f
-from chaos.checkers.progress import LIGHT, TIME_LIMIT_MS, Demand
 from chaos.faults import KINDS
 from chaos.plan import DECK, Draws, Episode, Steps, kinds_of
 from chaos.sim.worker import Slowness
@@ -175,34 +174,6 @@ def draw(seed: int, settings: Settings) -> Plan:
     if settings.restores:
         plan = _with_disasters(rng, plan)
     return plan
-
-
-def with_calls(seed: int, faults: f.Schedule, demand: Demand = LIGHT) -> Plan:
-    """A plan in which users make one call each during these faults. Every fourth one registers."""
-    rng = random.Random(seed)  # noqa: S311
-    nodes = [NodeId(node) for node in range(1, NODES + 1)]
-    users = int(demand.per_second * faults[-1].at_ms / 1000)
-    gap_ms = 20  # The users who will log in are registered first, at this interval.
-    start_ms = users * gap_ms + 2_000
-    jobs: list[Job] = []
-    calls: list[Job] = []
-    for user in range(users):
-        order = tuple(rng.sample(nodes, NODES))
-        job = Job(user * gap_ms, user, user, "enrol", user, order, TIME_LIMIT_MS)
-        if user % 4:
-            jobs.append(job)
-            job = replace(job, work="login", number=users + user)
-        calls.append(replace(job, at_ms=start_ms + int(1000 * user / demand.per_second)))
-    return Plan(
-        seed=seed,
-        settings=Settings(seconds=faults[-1].at_ms / 1000, shards=3, accounts=users, limit=10),
-        faults=tuple(replace(each, at_ms=start_ms + each.at_ms) for each in faults),
-        jobs=tuple(jobs),
-        delay_ms=(5, 20),
-        curious=False,
-        calls=tuple(calls),
-        least_per_second=demand.least_per_second,
-    )
 
 
 def _draw_slowness(seed: int) -> tuple[Slowness, ...]:

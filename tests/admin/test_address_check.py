@@ -17,8 +17,8 @@ from quorumvault_admin import address_check
 from quorumvault_admin.doctor import gather_online, ip_versions, judge_online
 from quorumvault_admin.probe.exporter import ProbeMetrics
 from quorumvault_admin.probe.rounds import Probe
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from quorumvault_engines.tls import new_context, trusting
 from tests.support.name_server import name_server
 from tests.support.own_network import own_network

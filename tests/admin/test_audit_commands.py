@@ -13,8 +13,8 @@ from node.audit.database import Database
 from node.audit.lines import FIRST_PREV, Line, decode_line, encode_line
 from quorumvault_admin.audit.commands import record_command
 from quorumvault_admin.errors import InvalidInputError
-from quorumvault_cli import app
 from quorumvault_cli.exits import Failure
+from quorumvault_cli.program import app
 from tests.support.cluster.table_cluster import CLUSTER_ID
 from tests.support.node.audited import AUTHORITY, pair_of
 

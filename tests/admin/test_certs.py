@@ -18,8 +18,8 @@ from cluster.membership.cluster_file import NodeEntry
 from cluster.transport import certificates
 from cluster.transport.certificates import NodeIdentity, OperatorIdentity, peer_identity
 from quorumvault_admin.create import create_cluster
-from quorumvault_cli import app
 from quorumvault_cli.exits import Failure
+from quorumvault_cli.program import app
 from tests.support.cluster.link_mesh import free_ports
 
 

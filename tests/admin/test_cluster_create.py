@@ -11,7 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault.connection import read
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support import forked
 
 pytestmark = pytest.mark.slow

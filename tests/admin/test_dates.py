@@ -18,7 +18,7 @@ from quorumvault_admin.certs import key_pair
 from quorumvault_admin.client import AdminClient
 from quorumvault_admin.create import create_cluster
 from quorumvault_admin.errors import InvalidInputError
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support.admin.directory_commands import file_contents, run, take_rotation_steps
 from tests.support.node.five_reports import changed, five, group
 

@@ -36,7 +36,7 @@ from quorumvault_admin.errors import (
 )
 from quorumvault_admin.site import hand_out, tenant_tables
 from quorumvault_admin.site.debian import HOME, PIN_FILE
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import private_pem
 from tests.support.deploy import restart_cases

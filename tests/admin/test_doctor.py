@@ -30,7 +30,7 @@ from hsm.module import get_module
 from node.config import node_toml
 from quorumvault_admin.doctor import hsm
 from quorumvault_admin.probe import ISSUER
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support.node import node_folders
 from tests.support.node.node_toml import SOFTHSM
 from tests.support.node.running import running

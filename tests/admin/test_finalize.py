@@ -13,8 +13,8 @@ from cluster.membership.cluster_file import ClusterFile, at_level, encode, load,
 from node.config.cluster_updates import RunningClusterFile
 from quorumvault_admin import directory as cluster_directory
 from quorumvault_admin import finalize
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 from tests.support.admin.admin_servers import CLUSTER, AdminServers, problem
 from tests.support.cluster.table_cluster import FOUNDING, place, restored
 from tests.support.node.five_reports import changed

@@ -6,8 +6,8 @@ import os
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 
 
 @pytest.fixture

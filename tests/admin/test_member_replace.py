@@ -9,8 +9,9 @@ from typer.testing import CliRunner
 
 from quorumvault_admin.client import AdminClient
 from quorumvault_admin.directory import load
-from quorumvault_cli import app, terminal
+from quorumvault_cli import terminal
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from tests.support.admin.directory_commands import file_contents, read_tls_files, run
 from tests.support.node.five_reports import changed, five, group
 

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from cluster.membership.cluster_file import ClusterFileError, at_level, load, moved, replaced, save
 from node.config import tls_files
 from node.config.cluster_updates import refusal
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support.admin.directory_commands import fail_at, file_contents, read_tls_files, run
 from tests.support.name_server import name_server
 

@@ -19,8 +19,8 @@ from quorumvault_admin.create import create_cluster
 from quorumvault_admin.directory import save_directory
 from quorumvault_admin.errors import ConflictError
 from quorumvault_admin.members import new_node
-from quorumvault_cli import app
 from quorumvault_cli.exits import Failure
+from quorumvault_cli.program import app
 from tests.support.cluster.table_cluster import place
 
 if TYPE_CHECKING:

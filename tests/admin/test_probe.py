@@ -19,9 +19,9 @@ from quorumvault.connection import load
 from quorumvault.errors import Denied, Unavailable
 from quorumvault_admin.probe.exporter import ProbeMetrics
 from quorumvault_admin.probe.rounds import Probe, ProbeResult, ProbeStep, WrongAnswer
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit, Failure
 from quorumvault_cli.probe import output
+from quorumvault_cli.program import app
 from tests.support.name_server import name_server
 from tests.support.sdk.served_vault import skip_pauses
 from tests.support.waiting import wait_until

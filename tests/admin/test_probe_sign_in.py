@@ -21,8 +21,8 @@ from chaos.local.workers import has_ended
 from quorumvault.connection import load
 from quorumvault.errors import Denied
 from quorumvault_admin.probe.sign_in import SignIn, SignInStep
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from quorumvault_cli.token_command import TokenCommand, fetch_token
 from tests.support.sdk.served_vault import skip_pauses
 from tests.support.waiting import wait_until

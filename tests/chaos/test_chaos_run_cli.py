@@ -7,10 +7,10 @@ import pytest
 from typer.testing import CliRunner
 
 from chaos import faults as f
-from quorumvault_cli import app
 from quorumvault_cli.chaos import run
 from quorumvault_cli.chaos.files import write_file
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 
 TWO_DEAD = ("--scenario", "two-dead")
 

@@ -21,7 +21,7 @@ from chaos.docker.driver import NEVER
 from chaos.driver import unsupported
 from chaos.notation import KINDS, usage
 from quorumvault.testing import ComposeVault, DemoError, RuleBroken
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.chaos.test_notation import example
 from tests.support import forked
 from tests.support.deploy.builds import ENVIRONMENT, empty_image

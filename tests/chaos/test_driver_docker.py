@@ -31,8 +31,8 @@ from chaos.plan import random_schedule
 from chaos.report import RunReport, as_text
 from chaos.run import Run, RunPlan
 from chaos.scenarios import EVERYBODY, WHOLE
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 from tests.support.deploy.builds import wheel
 from tests.support.deploy.compose_stack import own_stack
 from tests.support.system import fault_effects

@@ -13,7 +13,7 @@ from chaos.scenarios import SCENARIOS
 from chaos.timeline import Lane, NodeSpan, Span, Timeline
 from chaos.verdict import violations
 from chaos.witness import WitnessedAttempt, gathered
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support.browser import chromium
 
 GAP_MS = 2_600

@@ -11,8 +11,8 @@ from typer.testing import CliRunner
 from chaos.docker.running_stack import RunningStack, project_of
 from chaos.driver import FaultRefusedError
 from quorumvault.testing import ComposeVault, DemoError
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from stackctl import env_file
 from stackctl.stack import lock_file
 from tests.support import ROOT

@@ -14,8 +14,9 @@ from chaos.sim.plan import from_json
 from cluster.api import Give
 from cluster.raft import share_servers
 from cluster.types import Era, RegistrationId
-from quorumvault_cli import app, chaos
+from quorumvault_cli import chaos
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 
 QUICK = ["--seconds", "4"]
 

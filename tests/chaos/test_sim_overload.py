@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from chaos.scenarios import SCENARIOS
-from chaos.sim.plan import with_calls
 from chaos.sim.run import run_plan
+from tests.support.chaos.call_plans import with_calls
 
 
 @pytest.mark.gate

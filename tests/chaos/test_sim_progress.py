@@ -2,17 +2,31 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 
 from chaos import faults as f
 from chaos.scenarios import EVERYBODY
-from chaos.sim.plan import from_json, to_json, with_calls
+from chaos.sim.plan import from_json, to_json
 from chaos.sim.run import run_plan
-from chaos.slow_parts import Case, cases
+from chaos.slow_parts import PARTS, Case
+from tests.support.chaos.call_plans import with_calls
 
 pytestmark = pytest.mark.slow
 
 ORDINARY = {Case("disk", 1_200, 1, dead=2), Case("hsm", 480, 3, dead=2), Case("link", 400, 5)}
+SPREADS = ((1, 0), (3, 0), (5, 0), (1, 2), (3, 2))
+"""The numbers of slow nodes and of dead nodes."""
+
+
+def cases(*parts: str) -> list[Case]:
+    """All cases of these parts."""
+    return [
+        Case(part, ms, slow, dead, flapping)
+        for part in parts
+        for ms, (slow, dead), flapping in product(PARTS[part].degrees_ms, SPREADS, (False, True))
+    ]
 
 
 def played(schedule):

@@ -8,8 +8,8 @@ import threading
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 from tests.support.admin.admin_servers import NO_HTTP, AdminServers, problem
 from tests.support.node.five_reports import changed, led_by
 

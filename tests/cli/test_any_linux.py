@@ -23,8 +23,8 @@ from typer.testing import CliRunner
 from chaos.local.cluster import softhsm_module
 from cluster.transport.certificates import Issued, to_pem
 from quorumvault_admin.doctor import key_exchange
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from quorumvault_engines.tls import trusting
 from tests.support import ROOT
 from tests.support.abilities import skip_unless_mounting_is_allowed

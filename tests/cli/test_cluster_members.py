@@ -11,9 +11,9 @@ from typer.testing import CliRunner
 from cluster.membership.cluster_file import ClusterFile, NodeEntry, encode, next_id, replaced
 from node.monitoring.verdict import Silent
 from quorumvault_admin.members import overview
-from quorumvault_cli import app
 from quorumvault_cli.cluster import render_members
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.node.five_reports import DCS, changed, five, with_groups
 

@@ -108,7 +108,7 @@ HEAVY = {"aiohttp", "jwt", "cryptography", "lmdb", "msgspec", "pkcs11", "node", 
 
 def test_help_imports_neither_the_sdk_nor_a_node():
     code = (
-        "import sys; from quorumvault_cli import command; [*command().commands.values()];"
+        "import sys; from quorumvault_cli.program import command; [*command().commands.values()];"
         f"print(*sorted({HEAVY!r} & set(sys.modules)))"
     )
     done = subprocess.run(
@@ -121,7 +121,7 @@ def test_help_imports_neither_the_sdk_nor_a_node():
 def test_every_command_has_help(program):
     """All commands run in one process, because forty processes would take half a minute."""
     code = (
-        "from quorumvault_cli import command\n"
+        "from quorumvault_cli.program import command\n"
         "from tools.manual import commands_page\n"
         "import sys\n"
         "for words, _ in commands_page.commands():\n"

@@ -14,10 +14,10 @@ import pytest
 from typer.testing import CliRunner
 
 from chaos.local import pages
-from quorumvault_cli import app
 from quorumvault_cli.demo.origins import parse_origin
 from quorumvault_cli.demo.page_server import MAX_REPORTS, PageServer
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from quorumvault_engines.inputs import InputError
 
 PAGE, SECOND = "http://localhost:5173", "http://127.0.0.1:3000"

@@ -13,9 +13,9 @@ from typer.testing import CliRunner
 
 from quorumvault_admin.answers import Event, Events
 from quorumvault_admin.events import NodeEvent, Reader, merge
-from quorumvault_cli import app
 from quorumvault_cli.events import render
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from tests.support.admin.admin_servers import AdminServers, problem
 
 

@@ -9,9 +9,10 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from quorumvault_cli import COMMANDS, GROUPS, PANELS, app, local
+from quorumvault_cli import local
 from quorumvault_cli.examples import EXAMPLES
 from quorumvault_cli.hints import MEANT, command_hint
+from quorumvault_cli.program import COMMANDS, GROUPS, PANELS, app
 from tools.manual import commands_page
 
 WITH_FORMAT = {

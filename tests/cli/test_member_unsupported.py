@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 
 
 @pytest.mark.parametrize(

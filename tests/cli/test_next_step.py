@@ -8,8 +8,8 @@ import pytest
 from typer.testing import CliRunner
 
 from cluster.next_step import for_node, replace_node
-from quorumvault_cli import app
 from quorumvault_cli.exits import Failure
+from quorumvault_cli.program import app
 
 
 @pytest.mark.parametrize("node_id", [None, 4])

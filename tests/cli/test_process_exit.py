@@ -11,7 +11,7 @@ from tests.support import ROOT
 # Python can crash when it is torn down under a running thread. `Canary` shows the teardown.
 PROGRAM = """
 import atexit, os, runpy, sys, threading
-import quorumvault_cli
+import quorumvault_cli.exits
 
 class Canary:
     def __del__(self, write=os.write):
@@ -54,7 +54,7 @@ def test_output_that_cannot_be_written_is_a_failure_and_causes_no_teardown(end, 
     ],
 )
 def test_a_lack_of_memory_ends_a_command_with_a_sentence(end, text):
-    program = PROGRAM.format(end=f"quorumvault_cli.run_program(lambda: exec({end!r}))")
+    program = PROGRAM.format(end=f"quorumvault_cli.exits.run_program(lambda: exec({end!r}))")
     command = [sys.executable, "-c", program]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert (done.returncode, text in done.stderr, done.stderr.count("\n")) == (1, True, 1)

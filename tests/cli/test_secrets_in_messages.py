@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from typer.main import get_command
 from typer.testing import CliRunner
 
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from quorumvault_engines.inputs import InputError, files
 from quorumvault_engines.inputs.keys import private_pem, read_private_key
 from tests.support.node.node_toml import SOFTHSM

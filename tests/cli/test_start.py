@@ -10,7 +10,8 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault_cli import COMMANDS, GROUPS, app, command, node_run
+from quorumvault_cli import node_run
+from quorumvault_cli.program import COMMANDS, GROUPS, app, command
 from tests.support import ROOT
 from tests.support.node import node_folders
 from tests.support.node.running import answers

@@ -21,10 +21,10 @@ from node.monitoring.judge import judge
 from node.monitoring.status_report import CertificateLine
 from node.monitoring.verdict import Silent
 from quorumvault_admin.client import AdminClient
-from quorumvault_cli import app
 from quorumvault_cli.cluster import status, status_table
 from quorumvault_cli.cluster.status_table import rows
 from quorumvault_cli.options import Format
+from quorumvault_cli.program import app
 from tests.support.admin.admin_servers import AdminServers
 from tests.support.node.five_reports import (
     PLACES,

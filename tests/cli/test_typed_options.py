@@ -17,8 +17,9 @@ from quorumvault import Vault, errors
 from quorumvault_admin.errors import InvalidInputError
 from quorumvault_admin.members.plan import change_of
 from quorumvault_admin.restore.next_life import move_seats
-from quorumvault_cli import app, chaos
+from quorumvault_cli import chaos
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.program import app
 from quorumvault_cli.record import work
 from quorumvault_engines.encoding import b64u_decode
 from quorumvault_engines.inputs import InputError

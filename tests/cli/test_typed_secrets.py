@@ -14,8 +14,8 @@ from hsm.ceremony import split_seat_key
 from quorumvault import Vault
 from quorumvault.backup.key.digits import show_digits
 from quorumvault.errors import Unavailable, WrongPassword
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from tests.support.sdk.served_vault import Served, lose_attempts
 from tests.support.terminal import CTRL_C, Terminal
 

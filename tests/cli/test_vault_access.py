@@ -12,9 +12,9 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault import Endpoint
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit
 from quorumvault_cli.options import VaultOptions
+from quorumvault_cli.program import app
 from quorumvault_cli.vault_access import vault_access
 from quorumvault_engines.encoding import b64u_encode
 from tests.support.sdk.app_devices import app_entry, token_with

@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from quorumvault import AsyncVault
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support.deploy.health_faults import FAULTS, FaultyVault, current_leader, status_of
 from tests.support.deploy.health_views import examine, failed_checks
 from tests.support.waiting import wait_until

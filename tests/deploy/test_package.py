@@ -11,7 +11,7 @@ import pytest
 
 from cluster.fatal import EXIT_FATAL
 from node.exits import EXIT_CONFIGURATION, EXIT_CONFLICT
-from quorumvault_cli import command
+from quorumvault_cli.program import command
 from tests.support import ROOT
 
 DEPLOY = ROOT / "deploy"

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 from hsm import Pin, errors, login
 from hsm.pin_change import change_pin
 from hsm.settings import PinSource
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from quorumvault_engines.durable_file import replace_file
 from tests.support.hsm.other_modules import BUSY, DEVICE_ERROR
 from tests.support.waiting import wait_until

@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 import hsm
 from hsm import errors, stamps
 from hsm.provisioning import with_token
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.hsm.conftest import ENROLMENT
 from tests.support.hsm.other_modules import SOFTHSM, run_python, yubico_libraries, yubihsm_token
 from tests.support.hsm.yubihsm_device import MAX_SESSIONS, PASSWORD, PIN, Command, YubiHsm

@@ -15,8 +15,8 @@ from quorumvault import AsyncVault, ConnectionFileError, Vault, VaultError, conn
 from quorumvault.errors import Tampered
 from quorumvault.events import EventReader
 from quorumvault_admin.create import create_cluster
-from quorumvault_cli import app
 from quorumvault_cli.exits import Exit
+from quorumvault_cli.program import app
 from quorumvault_engines.encoding import b64u_encode
 from tests.support.cluster.table_cluster import place
 from tests.support.sdk.served_vault import Served, open_vault

@@ -5,7 +5,7 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 
 pytestmark = pytest.mark.system
 

@@ -26,8 +26,8 @@ from typer.testing import CliRunner
 from cluster.transport.certificates import node_uri
 from quorumvault import Vault, connection, errors
 from quorumvault_admin.certs import key_pair
-from quorumvault_cli import app
 from quorumvault_cli.demo import _exec, folder
+from quorumvault_cli.program import app
 from tests.support import forked
 from tests.support.cluster.reissue import DAY, reissue
 from tests.support.waiting import wait_until

@@ -23,7 +23,7 @@ from cluster.storage.layout import data_files
 from quorumvault import Denied, Locked, Vault, WrongPassword
 from quorumvault.connection import load as load_connection
 from quorumvault.events import EventReader, account_hash
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from quorumvault_engines.encoding import b64u_encode
 from quorumvault_engines.text import timestamp
 from tests.support import forked

@@ -16,10 +16,11 @@ import pytest
 
 from chaos import witness
 from chaos.local.cluster import ProcessCluster
-from chaos.process import replacement, restore
+from chaos.process import replacement
 from cluster.membership.cluster_file import load
 from quorumvault.errors import RollbackDetected
 from tests.support.waiting import wait_until
+from tools.restore_drill import restore
 from tools.restore_drill.users import Users, key_of, password_of
 
 pytestmark = [pytest.mark.system, pytest.mark.gate]

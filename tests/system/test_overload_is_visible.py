@@ -11,7 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from chaos.process.slow_hsm import SlowHsm
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support.docs import runbooks
 from tests.support.system.accounts import Account
 from tests.support.system.harness import Vault5

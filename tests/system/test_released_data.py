@@ -22,7 +22,7 @@ import pytest
 from chaos.local.cluster import ProcessCluster
 from chaos.local.cluster import run as run_program
 from chaos.local.python_process import QUORUMVAULT
-from chaos.process import replacement, restore
+from chaos.process import replacement
 from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
@@ -46,6 +46,7 @@ from tests.support.system.released_vault import (
     released_vault,
 )
 from tools.bench.builds import CHECKOUT, Build
+from tools.restore_drill import restore
 
 pytestmark = pytest.mark.system
 

@@ -9,7 +9,8 @@ import pytest
 
 from chaos.local.cluster import ClusterError, run
 from chaos.local.python_process import QUORUMVAULT
-from chaos.process import replacement, restore
+from chaos.process import replacement
+from tools.restore_drill import restore
 from tools.restore_drill.drill import running
 
 pytestmark = pytest.mark.slow

@@ -18,7 +18,7 @@ from chaos.bench.load import KEY, PASSWORD, Accounts
 from chaos.local.cluster import ProcessCluster
 from chaos.plain_phone import session_for
 from chaos.plain_session import RequestFailedError
-from chaos.process import replacement, restore
+from chaos.process import replacement
 from cluster.membership.cluster_file import load
 from cluster.vault_backup.document import BackupDamagedError
 from node.config.schema import DEFAULT_MAP_BYTES
@@ -32,6 +32,7 @@ from tests.support import ROOT
 from tests.support.system import scaled_down
 from tests.support.system.scaled_down import FACTOR
 from tools.bench.fill import fill
+from tools.restore_drill import restore
 from tools.restore_drill.users import Load, Users, for_all
 
 RECORDS = 100_000_000 // FACTOR

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from chaos.bench.report import Range, markdown, ratio
+from chaos.bench.report import Range, ratio
 from tools.bench import overload
 from tools.bench.local_vault import VaultRun
 from tools.bench.peers import PeerRun
@@ -108,7 +108,7 @@ def tables(results: Results) -> str:
     overloads = overload.rows(
         run for runs in results.values() for run in runs if isinstance(run, overload.OverloadRun)
     )
-    return "\n\n".join(markdown(rows) for rows in (own, ratios, overloads) if rows[1:])
+    return "\n\n".join(overload.markdown(rows) for rows in (own, ratios, overloads) if rows[1:])
 
 
 def _sources(figure: Figure) -> list[tuple[str, str]]:

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from chaos.bench.load import Accounts, BenchError, register
 from chaos.bench.measure import observe
-from chaos.bench.report import markdown, ratio
+from chaos.bench.report import ratio
 from quorumvault import AsyncVault, VaultError
 from tools.bench.bottlenecks import Bottleneck, Brake
 from tools.bench.builds import Build, balance_leaders, clean_up_when_terminated
@@ -265,6 +265,12 @@ class _Bench:
         left_out = [f"{title}: left out, because {why}" for why in run.invalid_because]
         typer.echo(f"    {'; '.join(left_out or rows([run])[1])}")
         return f"{name}.overload.{self.kind}.{label}" + ".own" * is_own, run
+
+
+def markdown(rows: list[list[str]]) -> str:
+    """A table whose first row is its head."""
+    head, *body = (f"| {' | '.join(row)} |" for row in rows)
+    return "\n".join((head, "|---" * len(rows[0]) + "|", *body))
 
 
 def rows(runs: Iterable[OverloadRun]) -> list[list[str]]:

@@ -23,9 +23,9 @@ from chaos.bench.cpu import process_cpu_s
 from chaos.bench.load import BenchError, Phones
 from chaos.local.cluster import ClusterError
 from chaos.plain_session import RequestFailedError
-from chaos.process import restore
 from tools.bench.builds import Build, clean_up_when_terminated
 from tools.bench.large_vault import WAIT_S, Vault, anonymous_mib, say, start
+from tools.restore_drill import restore
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

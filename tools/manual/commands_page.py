@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 from typer.core import TyperArgument, TyperCommand, TyperOption
 
-from quorumvault_cli import GROUPS, PANELS, command
 from quorumvault_cli.completion import PROGRAM
+from quorumvault_cli.program import GROUPS, PANELS, command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -12,8 +12,8 @@ import aiohttp
 
 from chaos import witness
 from chaos.local.cluster import ProcessCluster, answers
-from chaos.process import restore
 from cluster.types import EPOCH_SPAN
+from tools.restore_drill import restore
 from tools.restore_drill.users import PATIENCE_S, POLL_S, Load, Users, for_all, key_of, password_of
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from chaos.local.python_process import spawn_context
-from chaos.process import restore
+from tools.restore_drill import restore
 from tools.restore_drill.users import Load
 
 if TYPE_CHECKING:

@@ -39,7 +39,7 @@ def modules_of(home: Path, *words: str) -> set[str]:
 
 def commands_of(modules: set[str]) -> set[str]:
     """The imported modules of top-level commands."""
-    from quorumvault_cli import COMMANDS, GROUPS
+    from quorumvault_cli.program import COMMANDS, GROUPS
 
     return {name for name in (*COMMANDS, *GROUPS) if f"quorumvault_cli.{name}" in modules}
 

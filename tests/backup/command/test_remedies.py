@@ -28,9 +28,9 @@ from quorumvault.backup import (
 )
 from quorumvault.backup.options import CreateOptions
 from quorumvault.storage.messages import Message, Remedy
-from quorumvault_cli import COMMANDS, GROUPS
 from quorumvault_cli.backup.advice import ADVICE, with_advice
 from quorumvault_cli.backup.output import as_dict
+from quorumvault_cli.program import COMMANDS, GROUPS
 from tests.support import ROOT
 from tests.support.backup.devices import make_device
 

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from cluster.transport.certificates import TlsFiles
 from node.config import tls_files
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 
 ROTATION_STEPS = ("--next", "--switch", "--finish")
 

@@ -18,8 +18,8 @@ from hsm.prf import backup_key
 from quorumvault.storage.client import Storage
 from quorumvault_admin.create import create_cluster, write_private
 from quorumvault_admin.vault_backup.repository import Repository
-from quorumvault_cli import app
 from quorumvault_cli.exits import Failure
+from quorumvault_cli.program import app
 from tests.support.admin.vault_backup_kit import NOON, Writer
 from tests.support.cluster import record_kit
 from tests.support.node.node_toml import SOFTHSM, node_toml

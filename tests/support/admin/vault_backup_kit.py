@@ -22,8 +22,8 @@ from cluster.vault_backup.ended_list import EndedSummary, read_ended
 from cluster.vault_backup.manifest import read_manifest, write_manifest
 from cluster.vault_backup.shard_file import seal_shard
 from quorumvault_admin.create import create_cluster
-from quorumvault_cli import app
 from quorumvault_cli.exits import Failure
+from quorumvault_cli.program import app
 from quorumvault_engines.identifiers import shard_of
 
 KEY = bytes(range(32))

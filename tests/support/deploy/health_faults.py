@@ -24,7 +24,7 @@ from chaos.process.disk_shim import build
 from cluster.membership.cluster_file import split_address
 from cluster.transport.certificates import Authority, node_uri, to_pem
 from node.hardening import MIN_CLIENTS
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support.cluster.reissue import DAY, reissue
 from tests.support.system.disk_vault import DiskVault
 

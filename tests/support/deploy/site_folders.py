@@ -19,8 +19,8 @@ from quorumvault_admin.site import compose, debian, hand_out, site_file
 from quorumvault_admin.site.apply import Apply, Options
 from quorumvault_admin.site.compose_view import ComposeView
 from quorumvault_admin.site.host import SOFTHSM
-from quorumvault_cli import app
 from quorumvault_cli.exits import Failure
+from quorumvault_cli.program import app
 
 VAULT, CA_KEY = Path("vault"), Path("offline/ca.key")
 USER = (os.getuid(), os.getgid())

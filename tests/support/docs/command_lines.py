@@ -15,7 +15,8 @@ import shlex
 import click
 import typer.main
 
-from quorumvault_cli import app, local
+from quorumvault_cli import local
+from quorumvault_cli.program import app
 
 PROGRAM = "quorumvault"
 ELLIPSIS = "…"

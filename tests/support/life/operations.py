@@ -22,7 +22,7 @@ import aiohttp
 
 from chaos import witness
 from chaos.local.cluster import ClusterError, ProcessCluster, ProcessNode, answers, run
-from chaos.process import replacement, restore
+from chaos.process import replacement
 from chaos.verdict import SIGNS
 from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import at_level, load, save
@@ -39,6 +39,7 @@ from tests.support.life.judge import (
 )
 from tests.support.life.plan import SEATS, Step
 from tests.support.system.released_vault import PROGRAM, released_vault
+from tools.restore_drill import restore
 
 PATIENCE_S = 240.0
 """The time limit of each wait. It must be long enough for a node's alarm about a past event to

@@ -31,7 +31,7 @@ from chaos.local.cluster import (
 from cluster.membership.cluster_file import load
 from cluster.storage.layout import data_files
 from node.startup.conversion import needs_conversion
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support.releases import folder_name
 
 HERE = Path(__file__).parent

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from typer.testing import CliRunner
 
-from quorumvault_cli import app
+from quorumvault_cli.program import app
 from tests.support import ROOT
 
 
