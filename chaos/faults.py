@@ -255,43 +255,36 @@ class SlowWire(Kind, tag="slow-wire", frozen=True):
     ends = ("slow-wire",)
 
 
-class LinkSlow(Kind, tag="link-slow", frozen=True):
-    """Give each link of the node a one-way delay of at least `ms`. 0 ends the fault."""
+class _SlowPart(Kind, frozen=True):
+    """A part of one node that takes `ms` longer."""
 
     node: NodeId
     ms: int
+
+    @property
+    def is_neutral(self) -> bool:
+        """A delay of 0 ends the fault."""
+        return self.ms == 0
+
+
+class LinkSlow(_SlowPart, tag="link-slow", frozen=True):
+    """Give each link of the node a one-way delay of at least `ms`. 0 ends the fault."""
 
     lasts = Lasts.UNTIL_ENDED
     needs = Need.DELAYS
     ends = ("link-slow",)
 
-    @property
-    def is_neutral(self) -> bool:
-        """A delay of 0 ends the fault."""
-        return self.ms == 0
 
-
-class LookupSlow(Kind, tag="lookup-slow", frozen=True):
+class LookupSlow(_SlowPart, tag="lookup-slow", frozen=True):
     """Delay each of the node's lookups of a host name by `ms`. 0 ends the fault."""
-
-    node: NodeId
-    ms: int
 
     lasts = Lasts.UNTIL_ENDED
     needs = Need.DELAYS | Need.LOOKUP_LIBRARY | Need.DISPOSABLE_FILES
     ends = ("lookup-slow",)
 
-    @property
-    def is_neutral(self) -> bool:
-        """A delay of 0 ends the fault."""
-        return self.ms == 0
 
-
-class DiskSlow(Kind, tag="disk-slow", frozen=True):
+class DiskSlow(_SlowPart, tag="disk-slow", frozen=True):
     """Delay each sync of the node's store by `ms`. 0 ends the fault."""
-
-    node: NodeId
-    ms: int
 
     lasts = Lasts.UNTIL_ENDED
     needs = Need.DISK_LIBRARY
@@ -301,11 +294,6 @@ class DiskSlow(Kind, tag="disk-slow", frozen=True):
     def exits(self) -> tuple[int, ...]:
         """A node exits if its disk hangs, but it must bear a disk that is only slow."""
         return (EXIT_FATAL,) if self.ms >= HANGING_SYNC_MS else ()
-
-    @property
-    def is_neutral(self) -> bool:
-        """A delay of 0 ends the fault."""
-        return self.ms == 0
 
 
 class DiskFull(Kind, tag="disk-full", frozen=True):
@@ -425,20 +413,12 @@ class HsmBack(Kind, tag="hsm-back", frozen=True):
     ends = ("hsm-gone",)
 
 
-class HsmSlow(Kind, tag="hsm-slow", frozen=True):
+class HsmSlow(_SlowPart, tag="hsm-slow", frozen=True):
     """Let the node's HSM take `ms` for each share, and in the simulator for each stamp too."""
-
-    node: NodeId
-    ms: int
 
     lasts = Lasts.UNTIL_ENDED
     needs = Need.HSM_LIBRARY
     ends = ("hsm-slow",)
-
-    @property
-    def is_neutral(self) -> bool:
-        """A delay of 0 ends the fault."""
-        return self.ms == 0
 
 
 class ClockJump(Kind, tag="clock-jump", frozen=True):
