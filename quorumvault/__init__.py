@@ -1,4 +1,4 @@
-"""Everything that uses or operates a vault: the Python SDK, file backups and the operator's tools.
+"""What an app needs to use a vault: the Python SDK and file backups.
 
 The names that this package exports are those of the SDK:
 
@@ -12,11 +12,9 @@ The subpackages are:
 - `backup`: encrypted backups of a user's files.
 - `storage`: the folders and providers that hold file backups and the vault's own backups.
 - `testing`: a vault for an app's tests, which they may break.
-- `admin` and `cli`: the operator's library and the command line.
-- `local` and `conformance`: a vault on this machine, and the conformance test for clients.
 
-The client's wheel leaves out the last four. The server is in the packages `node`, `cluster` and
-`hsm`.
+The operator's library is `quorumvault_admin`, and the command line is `quorumvault_cli`. The server
+is in the packages `node`, `cluster` and `hsm`.
 
 Names are imported at their first use, which keeps commands fast.
 """
