@@ -15,7 +15,7 @@ import typer
 
 from quorumvault_admin.errors import translating
 from quorumvault_cli.exits import Exit, Failure, failing
-from quorumvault_cli.options import StorageOption, Yes
+from quorumvault_cli.options import CheckWords, StorageOption, Yes
 from quorumvault_cli.output import print_message
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import place, read_bytes, read_pin, read_text
@@ -39,6 +39,9 @@ SERIAL: Final = typer.Option(
     show_default=False,
 )
 PIN_FILE: Final = typer.Option("--pin-file", help="A file with the user PIN.")
+WORDS_FILE: Final = typer.Option(
+    "--words-file", help="A file with one custodian's words; give three. Default: type them."
+)
 INIT_ARGS: Final = typer.Option(
     "--init-args", help="Text to pass to the library's C_Initialize.", show_default=False
 )
@@ -122,10 +125,7 @@ def provision(
     module: Annotated[Path | None, MODULE] = None,
     token_label: Annotated[str | None, LABEL] = None,
     pin_file: Annotated[Path | None, PIN_FILE] = None,
-    words_file: Annotated[
-        list[Path] | None,
-        typer.Option(help="A file with one custodian's words; give three. Default: type them."),
-    ] = None,
+    words_file: Annotated[list[Path] | None, WORDS_FILE] = None,
     init_token: Annotated[
         bool, typer.Option("--init-token", help="Initialise a blank token first.")
     ] = False,
@@ -154,9 +154,7 @@ def provision(
         ),
     ] = None,
     storage_option: StorageOption = None,
-    check: Annotated[
-        bool, typer.Option("--check", help="Only test that the recovery words open the package.")
-    ] = False,
+    check: CheckWords = False,
     yes: Yes = False,
 ) -> None:
     """Import a seat's keys into an HSM token, and create the node's own key there.
@@ -290,10 +288,7 @@ def repack(
     shares_dir: Annotated[
         Path, typer.Option(help="Write the new recovery words to files here (mode 0600).")
     ],
-    words_file: Annotated[
-        list[Path] | None,
-        typer.Option(help="A file with one custodian's words; give three. Default: type them."),
-    ] = None,
+    words_file: Annotated[list[Path] | None, WORDS_FILE] = None,
 ) -> None:
     """Change a seat's custodians by writing a new package with new words. Run it offline."""
     from hsm import repacking

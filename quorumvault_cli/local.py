@@ -18,6 +18,7 @@ import typer
 from quorumvault_admin.errors import ConflictError, InvalidInputError, translating
 from quorumvault_cli import __main__ as process
 from quorumvault_cli.exits import EXIT_CODES, Exit, Failure, failing, run_program
+from quorumvault_cli.options import CheckWords
 from quorumvault_cli.output import print_message
 from quorumvault_cli.presentation import HELP_OPTIONS, tidy_help
 from quorumvault_cli.program import command
@@ -178,9 +179,7 @@ def provision(
             "--init-token", help="Initialise a blank token first. Missing PINs are generated."
         ),
     ] = False,
-    check: Annotated[
-        bool, typer.Option("--check", help="Only test that the recovery words open the package.")
-    ] = False,
+    check: CheckWords = False,
     resume: Annotated[
         bool,
         typer.Option(

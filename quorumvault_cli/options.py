@@ -84,6 +84,10 @@ TokenCommandOption = Annotated[
     str | None,
     typer.Option(metavar="COMMAND", help="A shell command that prints the account's bearer token."),
 ]
+CheckWords = Annotated[
+    bool, typer.Option("--check", help="Only test that the recovery words open the package.")
+]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 
 

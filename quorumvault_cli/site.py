@@ -13,7 +13,7 @@ import typer
 
 from quorumvault._constants import VERSION
 from quorumvault_cli.exits import Exit, Failure
-from quorumvault_cli.options import StorageOption, Yes
+from quorumvault_cli.options import DryRun, StorageOption, Yes
 from quorumvault_cli.output import print_message, print_warning
 from quorumvault_engines.durable_file import replace_file
 
@@ -279,9 +279,7 @@ def apply(
     ] = None,
     storage_option: StorageOption = None,
     start: Annotated[bool, typer.Option(help="With --no-start, only write the files.")] = True,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show what would change.")
-    ] = False,
+    dry_run: DryRun = False,
     force: Annotated[
         bool,
         typer.Option(

@@ -7,16 +7,15 @@ import signal
 import sys
 import time
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault_admin.probe import ISSUER
 from quorumvault_cli.chaos.files import STDOUT, HtmlFile, check_writable, write_html
 from quorumvault_cli.exits import Exit, Failure, failing
 from quorumvault_cli.options import TenantConnection, TextFormat, TextOutput
 from quorumvault_cli.output import print_message
+from quorumvault_cli.probe import ProbeKey
 
 if TYPE_CHECKING:
     from chaos.drill.run import Drill
@@ -31,14 +30,7 @@ ROW_EVERY_S: Final = 5.0
 def drill(
     connection: TenantConnection,
     *,
-    key: Annotated[
-        Path | None,
-        typer.Option(
-            help=f"Sign tokens as the tenant '{ISSUER}' with this Ed25519 private key.",
-            show_default="the tenant of the connection file",
-            dir_okay=False,
-        ),
-    ] = None,
+    key: ProbeKey = None,
     duration: Annotated[
         int, typer.Option(min=1, max=3_600, help="Seconds in which you can inject faults.")
     ] = 120,

@@ -14,7 +14,14 @@ import typer
 from quorumvault_cli import vault_backup, vault_restore
 from quorumvault_cli.cluster import app_file, guesses, status
 from quorumvault_cli.exits import Exit, Failure, failing
-from quorumvault_cli.options import AdminConnection, ClusterDirectory, Format, Output, checked_grace
+from quorumvault_cli.options import (
+    AdminConnection,
+    ClusterDirectory,
+    DryRun,
+    Format,
+    Output,
+    checked_grace,
+)
 from quorumvault_cli.output import print_json, print_message, table
 from quorumvault_cli.site import hand_out_changes, show_written
 
@@ -129,9 +136,7 @@ def deploy(
         list[int] | None,
         typer.Option(min=1, max=5, help="Deploy only this seat.", show_default="all listed"),
     ] = None,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show what would change.")
-    ] = False,
+    dry_run: DryRun = False,
     force: Annotated[
         bool, typer.Option("--force", help="Restart a node even if another node is not ready.")
     ] = False,

@@ -19,6 +19,15 @@ from quorumvault_cli.output import print_message
 if TYPE_CHECKING:
     from quorumvault_admin.probe.sign_in import SignIn
 
+ProbeKey = Annotated[
+    Path | None,
+    typer.Option(
+        help=f"Sign tokens as the tenant '{ISSUER}' with this Ed25519 private key.",
+        show_default="the tenant of the connection file",
+        dir_okay=False,
+    ),
+]
+
 
 def probe(
     connection: TenantConnection,
@@ -42,14 +51,7 @@ def probe(
     node: Annotated[
         int | None, typer.Option(min=1, help="Probe only the node with this id.")
     ] = None,
-    key: Annotated[
-        Path | None,
-        typer.Option(
-            help=f"Sign tokens as the tenant '{ISSUER}' with this Ed25519 private key.",
-            show_default="the tenant of the connection file",
-            dir_okay=False,
-        ),
-    ] = None,
+    key: ProbeKey = None,
     listen: Annotated[
         str | None,
         typer.Option(
