@@ -83,6 +83,11 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
             restored_life=cluster.life_id if cluster.epoch else None,
         )
 
+    @property
+    def begins_with_backup(self) -> bool:
+        """Whether this node is a founder of a restored vault, and so must never start empty."""
+        return self.epoch > 0 and self.node_id in self.founders
+
     def for_worker(self, worker: WorkerSlot) -> ClusterConfig:
         """Return the configuration of another worker of this node."""
         return msgspec.structs.replace(self, worker=worker)

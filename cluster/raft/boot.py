@@ -164,7 +164,7 @@ def _found(store: ReadView, stamp: Stamp, config: ClusterConfig, incarnation: in
             f" {stamp.incarnation}): mount its disk if that is missing; if it is lost, so are its"
             " votes and its ledger"
         )
-    if config.epoch and config.node_id in config.founders:
+    if config.begins_with_backup:
         raise BootRefused(
             f"the data directory is empty, but node {config.node_id} must begin with the backup of"
             f" restore {config.epoch}: run 'quorumvault-local restore' first"

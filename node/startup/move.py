@@ -218,7 +218,7 @@ class ShardMover:
         try:
             check_layout(self.directory.path, workers, config.shards)
         except BootRefused as error:
-            if config.epoch and config.node_id in config.founders and not starts:
+            if config.begins_with_backup and not starts:
                 raise BootRefused(
                     f"restore {config.epoch} is not loaded completely: mount the node's disks, and"
                     " repeat 'quorumvault-local restore' or 'quorumvault node restore'"
