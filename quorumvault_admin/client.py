@@ -88,11 +88,6 @@ class ClusterNode(NodeLocation):
     ops: str | None
     """URL of the ops listener; None if the connection file does not have it."""
 
-    @property
-    def name(self) -> str:
-        """The node's name in messages, such as `node 3 (paris)`."""
-        return f"node {self.node} ({self.dc})"
-
 
 class CallRefused(Struct, frozen=True):
     """A node's refusal of a call, in the format of RFC 9457 (problem details)."""

@@ -1,4 +1,4 @@
-"""Ends a command that runs in a session of its own, with all that it has started."""
+"""Lists the processes of this machine, and ends a command with all that it has started."""
 
 from __future__ import annotations
 
@@ -8,11 +8,15 @@ from contextlib import suppress
 from pathlib import Path
 
 
+def process_ids() -> list[int]:
+    """All processes, some of which may end at any moment. Only Linux lists them."""
+    return [int(each.name) for each in Path("/proc").glob("[0-9]*")]
+
+
 def kill_session(leader: int) -> None:
     """Kill the session of this process.
 
     Its process group is not enough, because programs such as `timeout` make a group of their own.
-    Only Linux lists the other groups.
     """
     groups, killed = {leader}, set[int]()
     while groups:
@@ -21,7 +25,7 @@ def kill_session(leader: int) -> None:
                 os.killpg(group, signal.SIGKILL)
         killed |= groups
         groups = set()
-        for pid in (int(each.name) for each in Path("/proc").glob("[0-9]*")):
+        for pid in process_ids():
             with suppress(OSError):  # It has ended.
                 if os.getsid(pid) == leader:
                     groups |= {os.getpgid(pid)} - killed

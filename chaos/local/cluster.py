@@ -24,12 +24,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import aiohttp
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from cryptography.hazmat.primitives.serialization import (
-    Encoding,
-    NoEncryption,
-    PrivateFormat,
-    PublicFormat,
-)
 
 from chaos.local.python_process import QUORUMVAULT
 from chaos.local.stray import StrayProcess
@@ -41,6 +35,7 @@ from quorumvault_admin import connection_file
 from quorumvault_admin import create as creation
 from quorumvault_engines.durable_file import replace_file
 from quorumvault_engines.inputs import InputError
+from quorumvault_engines.inputs.keys import private_pem, public_pem
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
@@ -353,10 +348,8 @@ class ProcessCluster:
         self._witness, self._settings = witness, settings
         self.cluster_id = str(created.cluster.cluster_id)
         tenant = Ed25519PrivateKey.generate()
-        private = tenant.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-        creation.write_private(root / "tenant" / "private.pem", private)
-        public = tenant.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
-        (root / "tenant" / "public.pem").write_bytes(public)
+        creation.write_private(root / "tenant" / "private.pem", private_pem(tenant))
+        (root / "tenant" / "public.pem").write_bytes(public_pem(tenant.public_key()))
         for entry in entries:
             node = ProcessNode(entry, root / f"node-{entry.id}")
             node.folder.mkdir(mode=0o700)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from chaos.local.workers import has_ended
+from quorumvault_engines.processes import process_ids
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -64,7 +65,7 @@ class StrayProcess:
 def _processes_with(arguments: Sequence[str]) -> list[int]:
     """Return the processes whose command ends with these arguments, the oldest first."""
     found: list[tuple[int, int]] = []
-    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):  # noqa: PTH208 - faster
+    for pid in process_ids():
         with suppress(OSError):
             if _runs(pid, arguments):
                 fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()

@@ -10,6 +10,7 @@ from typing import Final
 
 from cluster.workers import MAX_WORKERS
 from quorumvault_engines.inputs import InputError
+from quorumvault_engines.processes import process_ids
 
 _SETTING: Final = re.compile(r"^[ \t]*workers[ \t]*=.*\n", re.MULTILINE)
 
@@ -34,7 +35,7 @@ def with_workers(config: str, workers: int) -> str:
 def processes_of(group: int) -> list[int]:
     """The running processes of a node that leads this process group; the manager first."""
     found = []
-    for pid in (int(each.name) for each in Path("/proc").glob("[0-9]*")):
+    for pid in process_ids():
         with suppress(OSError):  # it has ended
             if os.getpgid(pid) == group and not has_ended(pid):
                 found.append(pid)

@@ -78,14 +78,13 @@ class ShareService:
         metrics: Metrics,
         *,
         recent: RecentShares | None = None,
-        max_wait_s: float = MAX_WAIT_S,
     ) -> None:
         self._scheme = scheme
         self._host = host
         self._device = device
         self._witness = witness
         self._metrics = metrics
-        self._max_wait_s = max_wait_s
+        self._max_wait_s = MAX_WAIT_S
         self._recent = recent or RecentShares()
 
     async def attempt(self, ask: AttemptAsk) -> Answer:

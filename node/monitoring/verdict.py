@@ -30,6 +30,11 @@ class NodeLocation:
     seat: int
     dc: str
 
+    @property
+    def name(self) -> str:
+        """The node's name in messages, such as `node 3 (paris)`."""
+        return f"node {self.node} ({self.dc})"
+
 
 @dataclass(frozen=True)
 class Silent:
@@ -62,12 +67,9 @@ class ShardLine:
 
 
 @dataclass(frozen=True)
-class NodeLine:
+class NodeLine(NodeLocation):
     """One node."""
 
-    node: int
-    seat: int
-    dc: str
     reachable: bool
     ready: bool
     state: NodeState
@@ -92,11 +94,6 @@ class NodeLine:
     """The quorum can count on it. A running node that does not answer is assumed to vote."""
     bad_certificate: bool = field(default=False, kw_only=True)
     """It does not answer, and a certificate may be the cause."""
-
-    @property
-    def name(self) -> str:
-        """The node's name for people."""
-        return f"node {self.node} ({self.dc})"
 
 
 @dataclass(frozen=True)

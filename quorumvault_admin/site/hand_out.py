@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
@@ -37,6 +36,7 @@ from quorumvault_engines.durable_file import replace_file, sync_directory
 from quorumvault_engines.inputs.files import read_bytes, read_json, read_toml
 from quorumvault_engines.inputs.keys import (
     private_pem,
+    public_pem,
     read_certificates_pem,
     read_private_key,
     read_public_key,
@@ -45,7 +45,6 @@ from quorumvault_engines.inputs.keys import (
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 
 RECORD_NAME: Final = "sites.json"
 SIGNING_KEY_NAME: Final = "sites.key"
@@ -121,7 +120,7 @@ def finish_ceremony(directory: Path, tenants: Sequence[str]) -> list[Written]:
     for name in (*tenants, PROBE):
         key = Ed25519PrivateKey.generate()
         write_private(beside(directory, f"{name}.key"), private_pem(key))
-        replace_file(directory / f"tenants/{name}.pem", _pem(key.public_key()).encode(), None)
+        replace_file(directory / f"tenants/{name}.pem", public_pem(key.public_key()), None)
     tables = _TABLES_HEAD + tenant_tables.as_toml(tenant_tables.first((*tenants, PROBE)))
     replace_file(directory / tenant_tables.SOURCE, tables.encode(), None)
     pair = issue_for_operator(key_pair.authority(directory), cluster.cluster_id, SERVICES_OPERATOR)
@@ -271,7 +270,7 @@ def _tenants(folder: Path, named: Mapping[str, str]) -> dict[str, str]:
             continue
         key = read_public_key(path, "tenant's key")
         if path.name in named or (isinstance(key, Ed25519PublicKey) and NAME.fullmatch(path.stem)):
-            found[path.stem] = _pem(key)
+            found[path.stem] = public_pem(key).decode()
         else:
             raise InvalidInputError(
                 f"{path} is neither named in {tenant_tables.SOURCE}, nor an Ed25519 key whose name "
@@ -280,10 +279,6 @@ def _tenants(folder: Path, named: Mapping[str, str]) -> dict[str, str]:
     if len(found) > MAX_TENANTS:
         raise InvalidInputError(f"{folder} has over {MAX_TENANTS} keys: move some away")
     return found
-
-
-def _pem(key: PublicKeyTypes) -> str:
-    return key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
 
 
 def _write_probe_connection(directory: Path, file: SiteFile) -> None:

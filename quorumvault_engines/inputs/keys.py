@@ -61,12 +61,16 @@ def read_public_key(path: Path, what: str) -> PublicKeyTypes:
     ):
         with contextlib.suppress(ValueError, UnsupportedAlgorithm):
             key = cast("PublicKeyTypes", load(form))
-            # This refuses OpenSSH's composite keys, which have no other form.
-            key.public_bytes(
-                serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
-            )
+            public_pem(key)  # This refuses OpenSSH's composite keys, which have no other form.
             return key
     raise _wrong_kind(place(path, what), data, "public key")
+
+
+def public_pem(key: PublicKeyTypes) -> bytes:
+    """A public key in PEM."""
+    return key.public_bytes(
+        serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
+    )
 
 
 def read_certificates(path: Path, what: str) -> list[x509.Certificate]:

@@ -63,9 +63,9 @@ def _another_key(_: str) -> str:
     return must(run("openssl", "genpkey", "-algorithm=EC", "-pkeyopt=ec_paramgen_curve:P-256"))
 
 
-def _add_setting(line: str, seats: tuple[int, ...] = SEATS, issuer: str = "demo") -> Edit:
+def _add_setting(line: str, issuer: str = "demo") -> Edit:
     table = f'iss = "{issuer}"'
-    return Edit("config-{}/node.toml", seats, lambda text: text.replace(table, f"{line}\n{table}"))
+    return Edit("config-{}/node.toml", SEATS, lambda text: text.replace(table, f"{line}\n{table}"))
 
 
 _SINK: Final = '\n[[sinks]]\nname = "archive"\nsyslog = "tcp://127.0.0.1:514"\n'

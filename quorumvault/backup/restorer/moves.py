@@ -21,6 +21,7 @@ from quorumvault.backup.restorer.databases import database_of, leftover_log, may
 from quorumvault.backup.restorer.notices import Difference, Differences
 from quorumvault.backup.restorer.safe_moves import move_no_replace, open_folder, target_error
 from quorumvault.storage.messages import Message, Remedy
+from quorumvault.storage.part_files import write_all
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -150,7 +151,7 @@ class Moves:
             for log in logs_of(path) if _is_database(ours) else ():
                 if exists(goal, log[-1:]):
                     raise leftover_log(path, log)
-            _write_all(self._log, frame(msgspec.msgpack.encode(path)))
+            write_all(self._log, frame(msgspec.msgpack.encode(path)))
         try:
             if stat.S_ISDIR(ours.st_mode) and not self._whole_folders:
                 os.mkdir(name, 0o700, dir_fd=goal)
@@ -251,8 +252,3 @@ def frames(data: bytes) -> Iterator[bytes]:
             return
         yield data[start + 4 : end]
         start = end
-
-
-def _write_all(descriptor: int, data: bytes) -> None:
-    while data:
-        data = data[os.write(descriptor, data) :]
