@@ -166,11 +166,6 @@ def reload(config: NodeConfig) -> dt.datetime:
 
 def _reload_result(address: tuple[str, int], since: float) -> str | None:
     """The result of a reload that began after `since`; an earlier one may have read older files."""
-    try:
-        lines = metrics(address, ["sighup_timestamp_seconds"])
-    except NotFoundError:
-        raise DegradedError(
-            "the node got the signal, but its release does not report the result: read its log"
-        ) from None
+    lines = metrics(address, ["sighup_timestamp_seconds"])
     began, result = max((float(line.rpartition(" ")[2]), line.split('"')[1]) for line in lines)
     return result if began >= since else None

@@ -352,7 +352,7 @@ def _of_authority(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
 
 
 def is_renewal_late(days_left: int, share_left: float | None) -> bool:
-    """Judge a public certificate, which may last only days. Older versions report no share."""
+    """Judge a public certificate, which may last only days."""
     return days_left < PAGE_DAYS and (share_left is None or share_left <= LATE_SHARE)
 
 

@@ -31,8 +31,7 @@ class Load:
         """What the load has shown. It exists after the block, even if a rule was broken."""
         if self._report is None:
             raise DemoError(
-                "a load has its report only after its block has ended without an exception, and "
-                "only with a program quorumvault of release 0.9.0 or later",
+                "a load has its report only after its block has ended without an exception",
                 "refused",
             )
         return self._report
