@@ -14,7 +14,7 @@ NOT_FOR_A_FOLDER = {
     *("aiohttp", "asyncio", "fsspec", "jwt", "lmdb", "pkcs11", "prometheus_client", "ssl"),
     *("rich.progress", "zxcvbn", "quorumvault._io.runner", "quorumvault.connection"),
     *("quorumvault.vault", "quorumvault.storage.remote"),
-    *("chaos", "cluster", "hsm", "node", "quorumvault_admin"),
+    *("chaos", "cluster", "hsm", "node", "quorumvault_admin.client"),
 }
 RUN = """
 import sys

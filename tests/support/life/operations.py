@@ -22,6 +22,7 @@ import aiohttp
 
 from chaos import witness
 from chaos.local.cluster import ClusterError, ProcessCluster, ProcessNode, answers, run
+from chaos.local.python_process import QUORUMVAULT
 from chaos.process import replacement
 from chaos.verdict import SIGNS
 from cluster.levels import HIGHEST_LEVEL
@@ -38,7 +39,7 @@ from tests.support.life.judge import (
     attempts_after_restores,
 )
 from tests.support.life.plan import SEATS, Step
-from tests.support.system.released_vault import PROGRAM, released_vault
+from tests.support.system.released_vault import released_vault
 from tools.restore_drill import restore
 
 PATIENCE_S = 240.0
@@ -102,7 +103,7 @@ class Operator:
             assert KILL_NOTICE in errors, f"{what}: something else killed it"
             self.kills["command"] += 1
             accept, what = accept + accept_again, f"after a kill, {what}"
-        return await run([*PROGRAM, *arguments], dict(environment), what, accept)
+        return await run([*QUORUMVAULT, *arguments], dict(environment), what, accept)
 
     async def start(self, seats: Iterable[int | None], killed_at: int | None = None) -> None:
         numbers = self._ids(seats)
@@ -115,7 +116,7 @@ class Operator:
         """Start a node, and kill it at the chosen fsync or when it listens, whichever is first."""
         with node.log.open("ab") as log:
             logged = log.tell()
-            arguments = [killed_at, *node.argv[len(PROGRAM) :]]
+            arguments = [killed_at, *node.argv[len(QUORUMVAULT) :]]
             node.process = ForkedProcess(arguments, node.environment, log, log, KILLED)
         async with asyncio.timeout(PATIENCE_S), aiohttp.ClientSession() as session:
             while node.running and not await answers(session, f"http://{node.entry.ops}/livez"):  # noqa: ASYNC110
