@@ -268,13 +268,7 @@ def test_the_apps_log_handlers_run_in_the_callers_thread(served, caplog, monkeyp
     seen = set()
     caplog.set_level(logging.INFO, "quorumvault")
     monkeypatch.setattr(caplog.handler, "emit", lambda _: seen.add(threading.current_thread()))
-
-    def is_of_this_call(record):
-        """Other tests abandon calls, which may still be running on the SDK's loop."""
-        is_here = any(url in record.getMessage() for url in served.urls.values())
-        return record.name == "quorumvault" and is_here
-
-    monkeypatch.setattr(caplog.handler, "filters", [is_of_this_call])
+    monkeypatch.setattr(caplog.handler, "filters", [logging.Filter("quorumvault")])
     with open_vault(served) as vault:
         vault.status()
     assert seen == {threading.current_thread()}

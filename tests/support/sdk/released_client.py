@@ -37,5 +37,7 @@ def extract(folder: Path, commit: str = COMMITS["0.9.0"]) -> None:
 
 def _renamed(source: str) -> str:
     source = source.replace("quorumvault.conformance", "chaos.conformance")
+    # Each SDK installs a hook on its logger when it is imported, so two must not share one.
+    source = source.replace('getLogger("quorumvault")', 'getLogger("released_sdk")')
     ours = r"(quorumvault\b|tests\.support\.sdk)"
     return re.sub(rf'(?m)(^ *from |^ *import |"(?=quorumvault\.)){ours}', r"\1released_sdk", source)
