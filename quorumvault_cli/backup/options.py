@@ -146,7 +146,7 @@ ExcludeFile = Annotated[
     list[Path] | None,
     typer.Option(
         "--exclude-file",
-        help="Read one --exclude pattern per line, at every backup. # begins a comment line.",
+        help="Read one --exclude pattern per line, at every run. # begins a comment line.",
     ),
 ]
 SkipUnreadable = Annotated[
