@@ -78,8 +78,6 @@ class OverloadRun(Struct, frozen=True):
     mean_wait_s: float | None
     p95_wait_s: float | None
     """The three waits are those of the calls that succeeded in the second half."""
-    unwitnessed_percent: None
-    """Clients no longer check the era. The key stays for the readers of earlier reports."""
     requests_per_call: float | None
     """That the nodes answered, for each call that began."""
     failures: dict[str, int]
@@ -147,7 +145,6 @@ class _SlowVault:
             median_wait_s=round(statistics.median(waits), 2) if waits else None,
             mean_wait_s=round(statistics.mean(waits), 2) if waits else None,
             p95_wait_s=round(waits[math.ceil(0.95 * len(waits)) - 1], 2) if waits else None,
-            unwitnessed_percent=None,
             requests_per_call=ratio(usage.grown("requests_total"), outcome.started),
             failures=outcome.failures,
             lost_guesses=outcome.guesses_given_back + still_used,
