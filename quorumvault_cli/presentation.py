@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 import shutil
+from functools import partial
 from typing import Any, Final
 
 import typer
@@ -76,9 +77,11 @@ def tidy_help(command: Any) -> None:
     command.help = "\n\n".join(" ".join(each.split()) for each in paragraphs)
     context = typer.Context(command, help_option_names=HELP_OPTIONS)
     for each in command.get_params(context):
-        if each.metavar is None:
-            is_argument = isinstance(each, TyperArgument)
-            each.metavar = each.name.upper() if is_argument else _value_name(each, context)
+        if isinstance(each, TyperArgument):  # Its metavar replaces its name, and not its type.
+            each.metavar = each.metavar or each.display_name_raw.upper()
+            each.display_type_rich = partial(_value_name, each)  # type: ignore[method-assign]
+        elif each.metavar is None:
+            each.metavar = _value_name(each, context)
 
 
 def _for_pasting(example: str, width: int) -> str:
@@ -91,9 +94,9 @@ def _for_pasting(example: str, width: int) -> str:
     return " \\\n".join(lines)
 
 
-def _value_name(option: TyperOption, context: typer.Context) -> str:
+def _value_name(parameter: TyperArgument | TyperOption, ctx: Any) -> str:
     """PATH instead of a Python type such as `<list[Path]>`, and nothing for a flag."""
-    label = option.display_type(context).strip("<>").removeprefix("list[").removesuffix("]")
+    label = parameter.display_type(ctx).strip("<>").removeprefix("list[").removesuffix("]")
     label = label.removesuffix(" range")
     return label if "|" in label else _VALUE_NAMES.get(label, label.upper())
 

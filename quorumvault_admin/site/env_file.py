@@ -54,4 +54,4 @@ class EnvFile:
 
 
 def _line(name: str) -> str:
-    return rf"(?m)^[ \t]*(?:export +)?{name} *([=:].*)\n?"
+    return rf"(?m)^[ \t]*(?:export[ \t]+)?{name}[ \t]*([=:].*)\n?"

@@ -103,7 +103,7 @@ async def reopen(root: Path, wishes: Wishes) -> ProcessCluster:
     for option, wish, value in fixed:
         if wish not in {None, value}:
             raise Failure(
-                f"{option} {wish}: the vault in {root} was created with {value}, which cannot "
+                f"{option} {wish}: the vault in {root} has the value {value}, which cannot "
                 "change; leave the option out, or use a new folder",
                 Exit.CONFLICT,
             )

@@ -38,6 +38,7 @@ def refusal(*words) -> str:
         "COMPOSE_PROJECT_NAME=mine\n",
         "\ufeffCOMPOSE_PROJECT_NAME='mine'\r\nOTHER=1\r\n",
         '  export COMPOSE_PROJECT_NAME = "mine"  # a comment',
+        "\texport\tCOMPOSE_PROJECT_NAME\t=\tmine\t# tabs",
         "COMPOSE_PROJECT_NAME=old\nCOMPOSE_PROJECT_NAME=mine\n",
         "# COMPOSE_PROJECT_NAME=old\nMY_COMPOSE_PROJECT_NAME=old\n",
         "COMPOSE_PROJECT_NAME=\nOTHER=1\n",

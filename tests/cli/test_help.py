@@ -21,7 +21,7 @@ WITH_FORMAT = {
     for option in command.params
     if "-o" in option.opts
 }
-PYTHON_NOTATION = re.compile(r"(?m)^│[ *]+-.*<[\w\[\] ]+>")  # as the value of an option
+PYTHON_NOTATION = re.compile(r"(?m)^│[ *]+[-A-Z].*<[\w\[\] ]+>")  # as a parameter's value
 
 
 def run(*words: str) -> tuple[int, str]:

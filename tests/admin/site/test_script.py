@@ -193,6 +193,7 @@ def test_a_node_that_a_step_has_stopped_does_not_return_after_a_boot(program, ve
         "SEAT_FOLDER={}",
         '\ufeffexport SEAT_FOLDER = "{}" # the second disk\r',
         "SEAT_FOLDER=/old\nSEAT_FOLDER='{}'",
+        "\texport\tSEAT_FOLDER\t=\t{}\t# tabs",
         "# SEAT_FOLDER={}",
         "SEAT_FOLDER: {}",
         "SEAT_FOLDER=/old\nSEAT_FOLDER: {}",
