@@ -60,6 +60,7 @@ class _Refusal(Struct, array_like=True, gc=False):
     retry_after_s: int | None
     allow: str | None
     bearer_error: str | None
+    claim: str
     overloaded: bool
 
 
