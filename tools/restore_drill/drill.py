@@ -236,7 +236,7 @@ class Drill:
             await self.cluster.start(numbers)
 
     async def _count_lost(self, acknowledged: Sequence[str], when: str) -> None:
-        lost = (await for_all(self.users.recovers, acknowledged)).count(False)
+        lost = (await for_all(self.users.recovers_after_loss, acknowledged)).count(False)
         self.say(f"acknowledged registrations {when}", f"{lost} of {len(acknowledged)} lost")
 
     def _old_shares(self) -> int:

@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Self, TypeVar
 from chaos.plain_phone import PlainPhone, session_for
 from chaos.plain_session import RequestFailedError
 from quorumvault import AsyncVault, connection
-from quorumvault.errors import Exhausted, Locked, NotRegistered, Unavailable, WrongPassword
+from quorumvault.errors import (
+    Exhausted,
+    Locked,
+    NotRegistered,
+    Superseded,
+    Unavailable,
+    WrongPassword,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -61,6 +68,15 @@ class Users:
             return await self.phone(account).recover(password_of(account)) == key_of(account)
         except (NotRegistered, Locked, WrongPassword):
             return False
+
+    async def recovers_after_loss(self, account: str) -> bool:
+        """As `recovers`, for a user whose call the loss of the vault may have interrupted.
+
+        The SDK has kept that call's proof. A restored vault refuses it, and the user types again.
+        """
+        with suppress(Superseded):
+            return await self.recovers(account)
+        return await self.recovers(account)
 
     async def register_many(self, accounts: Sequence[str]) -> None:
         """As `register`, with less CPU."""
