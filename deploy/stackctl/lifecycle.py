@@ -101,7 +101,7 @@ def _summary(stack: Stack) -> list[str]:
         *(f"{name}: http://127.0.0.1:{port}" for name, port in wanted.monitors.items()),
         *_remembered(stack),
         "Next: 'make status' shows the vault, 'make stop' stops it, 'make down' destroys it.",
-        "deploy/README.md says how to kill and replace nodes, upgrade, and restore a backup.",
+        "docs/operate/containers.md says how to kill and replace nodes, upgrade, and restore.",
     ]
 
 
