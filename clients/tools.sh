@@ -52,7 +52,8 @@ from_conda() {
     echo "$folder"
 }
 
-# A standard library fits only the compiler that built it, so conda-forge's comes with its own.
+# A standard library fits only the compiler that built it, so conda-forge's comes with its own. This is
+# its newest version for all our targets, and the `rust-version` of the crates that apps ship.
 version=1.93.1
 conda_rust() { from_conda rust "rust=$version" "rust-std-$(rustc --print host-tuple)=$version" "$@"; }
 for_rust() {

@@ -6,7 +6,6 @@ set -eu
 unset MAKEFLAGS # rustc would look for make's job server
 
 folder=$1/rust
-conda_version=1.93.1
 wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$(dirname "$0")/../Cargo.toml")
 say() { printf '%s\n' "$*" >&2; }
 has() { command -v "$1" >/dev/null 2>&1; }
@@ -16,7 +15,7 @@ is_new_enough() { printf '%s\n' "$wanted" "${1:-0}" | sort -c -t. -k1,1n -k2,2n 
 # Its dependencies are a second C compiler and C library, which are not needed.
 with_micromamba() {
     micromamba create -q -y --no-deps -p "$folder/usr" -c conda-forge \
-        "rust=$conda_version" "rust-std-$(uname -m)-unknown-linux-gnu=$conda_version"
+        "rust=$wanted" "rust-std-$(uname -m)-unknown-linux-gnu=$wanted"
 }
 
 # Installing these packages would remove Debian's rustc, so they are only unpacked, together with

@@ -42,7 +42,7 @@ jobs:
         with:
           fetch-depth: 0 # some tests run earlier releases
       - uses: mamba-org/setup-micromamba@v3
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
       - if: matrix.part != 'platforms'
         run: sudo --preserve-env env "PATH=$PATH" make gate ARGS=${{ matrix.part }}
       - if: matrix.part == 'platforms'
@@ -65,7 +65,7 @@ jobs:
         with:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v3
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
       # A cache cannot be changed, so each run saves a new one and restores the newest.
       - id: history
         uses: actions/cache/restore@v5

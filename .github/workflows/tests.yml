@@ -18,7 +18,7 @@ jobs:
           fetch-depth: 0 # some tests run earlier releases
       - uses: mamba-org/setup-micromamba@v3
       # Warnings are errors, and each new clippy has new ones.
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
       # The tests install programs into /usr/local, and mount file systems.
       - run: sudo --preserve-env env "PATH=$PATH" make test-all
       # `make gate` accepts this result (docs/internals/releasing.md).

@@ -44,9 +44,10 @@ manylinux)
 windows)
     command -v x86_64-w64-mingw32-gcc >/dev/null || fail "MinGW is missing: install gcc-mingw-w64-x86-64-win32"
     # Neither conda-forge nor Debian has a recent standard library for MinGW, so cargo compiles it.
+    # That takes conda-forge's compiler, which is older than the engines ask for.
     rust=$("$top/clients/tools.sh" rust-src)
     export PATH="$rust/bin:$PATH" RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_STD=std
-    build --target x86_64-pc-windows-gnu
+    build --target x86_64-pc-windows-gnu --ignore-rust-version
     ;;
 *) fail "unknown kind '$what': use source, wheel, manylinux or windows" ;;
 esac

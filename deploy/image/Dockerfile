@@ -9,8 +9,8 @@
 # The PEM files in deploy/image/extra-ca are trusted like EXTRA_CA, which holds at most 128 KiB.
 # The defaults are empty, because Compose 1.29 passes empty values and must share its cache with build.sh.
 
-# Debian 13 has Rust 1.85, which is too old for the crate.
-FROM rust:1-slim-trixie AS wheel
+# Debian 13 has Rust 1.85, which is too old for the crate. So may be a copy of `rust:1` that Docker already has.
+FROM rust:1.100-slim-trixie AS wheel
 ARG DEBIAN_MIRROR="" EXTRA_CA="" PIP_INDEX_URL="" CARGO_MIRROR=""
 COPY deploy/image/apt-install.sh /usr/local/bin/apt-install
 COPY deploy/image/extra-ca /extra-ca

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Get base images, unless they exist: base.sh [debian:SUITE-slim | rust:1-slim-SUITE]…
+# Get base images, unless they exist: base.sh [debian:SUITE-slim | rust:VERSION-slim-SUITE]…
 # Without a registry, this makes stand-ins under the same names: Debian with mmdebstrap, and for
 # Rust also this machine's toolchain. Without arguments, it gets those of the Dockerfile.
 set -eu
@@ -30,12 +30,12 @@ mmdebstrap failed: read the lines above"
 }
 
 make_rust() {
-    toolchain=${RUST_SYSROOT:-$(rustc --print sysroot)} || fail "a stand-in for $name needs Rust 1.89 or newer on this machine (https://rustup.rs)"
+    toolchain=${RUST_SYSROOT:-$(rustc --print sysroot)} || fail "a stand-in for $name needs Rust 1.100 or newer on this machine (https://rustup.rs)"
     make_debian --include=gcc,libc6-dev,ca-certificates "${name##*-}"
     (cd "$toolchain" && tar -rf "$work/root.tar" --owner=0 --group=0 --transform 's,^,./usr/local/,S' bin/cargo bin/rustc lib/*)
 }
 
-[ $# -gt 0 ] || set -- debian:trixie-slim rust:1-slim-trixie
+[ $# -gt 0 ] || set -- debian:trixie-slim rust:1.100-slim-trixie
 for name; do
     ! docker image inspect "$name" >/dev/null 2>&1 || continue
     say "  pulling $name"

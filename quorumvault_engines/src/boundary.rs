@@ -2,9 +2,9 @@
 //! arguments and errors, and releases the GIL for slow calls. A Rust panic becomes RuntimeError,
 //! which is safe because these functions keep no state.
 
-use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyMemoryError, PyOverflowError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
@@ -13,7 +13,7 @@ use pyo3::types::PyBytes;
 use sha2::{Digest, Sha256};
 
 use crate::dleq::{self, Binding, Proven};
-use crate::group::{self, exact, Malformed};
+use crate::group::{self, Malformed, exact};
 use crate::opaque_client::{self, ClientError, Ksf};
 use crate::opaque_server::{self, KeyPair};
 use crate::threshold::{self, Scheme, Verdict};

@@ -4,7 +4,7 @@
 use std::num::NonZeroU64;
 
 use pyo3::prelude::*;
-use row_sha2::{Digest as _, Sha256};
+use sha2::{Digest as _, Sha256};
 
 use crate::boundary::exception;
 use crate::group::Malformed;

@@ -10,7 +10,7 @@ use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use quorumvault_core::{
-    from_json, guarded, provenance, saved, Call, Error, ErrorKind, Memory, Password, Peer, Result,
+    Call, Error, ErrorKind, Memory, Password, Peer, Result, from_json, guarded, provenance, saved,
 };
 use zeroize::Zeroizing;
 

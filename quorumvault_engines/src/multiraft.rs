@@ -25,13 +25,13 @@ use pyo3::create_exception;
 use pyo3::exceptions::{PyException, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
-use raft::eraftpb::MessageType;
 use raft::Config;
+use raft::eraftpb::MessageType;
 
 use group::{Group, Refusal};
 use storage::Stored;
 use values::{
-    entry_from, ready_to_python, status, GroupStatus, PyEntry, PyMessages, PyReady, PyStaged,
+    GroupStatus, PyEntry, PyMessages, PyReady, PyStaged, entry_from, ready_to_python, status,
 };
 use wire::Inbound;
 

@@ -10,14 +10,14 @@
 use curve25519_dalek::ristretto::RistrettoPoint;
 use curve25519_dalek::scalar::Scalar;
 use hkdf::Hkdf;
-use hmac::{Hmac, Mac};
-use rand::rngs::OsRng;
+use hmac::{Hmac, KeyInit, Mac};
 use rand::RngCore;
+use rand::rngs::OsRng;
 use sha2::{Digest, Sha512};
 use zeroize::{Zeroize, Zeroizing};
 
 use crate::group::{
-    derive_scalar, element, exact, into_wiped, secret_scalar, Malformed, ELEMENT_BYTES, HASH_BYTES,
+    ELEMENT_BYTES, HASH_BYTES, Malformed, derive_scalar, element, exact, into_wiped, secret_scalar,
 };
 pub use crate::opaque_client::{KE1_BYTES, KE2_BYTES, RECORD_BYTES, RESPONSE_BYTES};
 
@@ -187,7 +187,8 @@ fn server_mac_key(
     transcript: &[u8],
 ) -> Result<Zeroizing<[u8; HASH_BYTES]>, Malformed> {
     let mut ikm = Zeroizing::new([0; 3 * ELEMENT_BYTES]);
-    for (chunk, secret) in ikm.chunks_exact_mut(ELEMENT_BYTES).zip(&mut secrets) {
+    let (chunks, _) = ikm.as_chunks_mut::<ELEMENT_BYTES>();
+    for (chunk, secret) in chunks.iter_mut().zip(&mut secrets) {
         let mut encoded = secret.compress();
         chunk.copy_from_slice(encoded.as_bytes());
         encoded.zeroize();

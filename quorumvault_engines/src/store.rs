@@ -29,8 +29,8 @@ use pyo3::exceptions::{PyException, PyOSError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
 
-use crate::packed::{shard_of, Id};
-use format::{Mac, Macs, Table, TABLES};
+use crate::packed::{Id, shard_of};
+use format::{Mac, Macs, TABLES, Table};
 use tables::{Batch, Chunk, Items, Op, Tables, View};
 
 create_exception!(

@@ -9,11 +9,11 @@ use std::panic::resume_unwind;
 use std::thread;
 
 use pyo3::prelude::*;
-use row_sha2::{Digest, Sha256};
+use sha2::{Digest, Sha256};
 
 use crate::enc::enc;
 use crate::packed::{self, Id};
-use crate::pairs::{join, Pairs};
+use crate::pairs::{Pairs, join};
 use crate::row_writer::RowWriter;
 use crate::rows::{Record, Registration};
 use crate::sign;

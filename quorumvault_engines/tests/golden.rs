@@ -3,12 +3,12 @@
 
 mod common;
 
-use _engines::dleq::{share_proven_with, verify, Binding};
+use _engines::dleq::{Binding, share_proven_with, verify};
 use _engines::enc::enc;
 use _engines::group::secret_scalar;
-use _engines::threshold::{combine, consistent, lagrange, liars, seat_scalar, Scheme, Verdict};
+use _engines::threshold::{Scheme, Verdict, combine, consistent, lagrange, liars, seat_scalar};
 use common::{bytes, golden, hex_of, list};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use serde_json::Value;
 use sha2::Sha512;
 

@@ -5,10 +5,10 @@ mod common;
 
 use _engines::group::{element, encode};
 use _engines::opaque_client::{
-    login_finish, login_start, registration_finish, registration_start, ClientError, Ksf,
+    ClientError, Ksf, login_finish, login_start, registration_finish, registration_start,
 };
 use _engines::opaque_server::{
-    derive_key_pair, ke2, ke2_with, registration_response, KeyPair, Randomness, Setting,
+    KeyPair, Randomness, Setting, derive_key_pair, ke2, ke2_with, registration_response,
 };
 use curve25519_dalek::scalar::Scalar;
 use opaque_ke::{
@@ -17,8 +17,8 @@ use opaque_ke::{
     RegistrationRequest, RegistrationResponse, RegistrationUpload, Ristretto255, ServerLogin,
     ServerLoginParameters, ServerRegistration, ServerSetup, TripleDh,
 };
+use opaque_sha2::Sha512;
 use rand::rngs::OsRng;
-use sha2::Sha512;
 
 struct Oracle;
 

@@ -4,7 +4,7 @@ mod common;
 
 use _engines::group::{derive_scalar, element, encode};
 use _engines::opaque_server::{
-    derive_key_pair, ke2_with, registration_response, KeyPair, Randomness, Setting,
+    KeyPair, Randomness, Setting, derive_key_pair, ke2_with, registration_response,
 };
 use common::{array, hex_of, list, rfc};
 use hkdf::Hkdf;

@@ -13,6 +13,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import pytest
 import trustme
@@ -59,14 +60,14 @@ def test_on_another_system_a_node_points_to_compose(monkeypatch, words):
     assert failure.exit_code == Exit.USAGE
 
 
-@pytest.mark.parametrize(("rust", "code"), [("1.85.0", 1), ("1.89.0", 0), ("1.100.0-nightly", 0)])
+@pytest.mark.parametrize(("rust", "code"), [("1.99.0", 1), ("1.100.0", 0), ("1.101.0-nightly", 0)])
 def test_a_rust_that_is_too_old_and_cannot_be_replaced_is_refused(tmp_path, rust, code):
     for installer in ("micromamba", "apt-get"):
         (tmp_path / installer).symlink_to("/bin/false")
     says = f"'cargo {rust} (f2d3ce0bd 2026-03-21)'"  # the line of cargo 1.95.0, with this number
     done = beside(tmp_path, "cargo", says, ROOT / "deploy/rust.sh", tmp_path)
     assert done.returncode == code
-    assert (f"Rust 1.89 or newer is needed, and this system has {rust}" in done.stderr) == code
+    assert (f"Rust 1.100 or newer is needed, and this system has {rust}" in done.stderr) == code
     assert ("https://rustup.rs" in done.stderr) == code
     assert not (tmp_path / "rust").exists()
 
@@ -79,7 +80,10 @@ def test_either_installer_gives_a_private_rust_that_compiles_and_lints(tmp_path,
     with tempfile.TemporaryDirectory(" with space", dir=ROOT / "target") as folder:
         environment = os.environ | {"PATH": f"{folder}/rust/bin:{tmp_path}:{os.environ['PATH']}"}
         run = partial(subprocess.check_output, env=environment, cwd=tmp_path, text=True)
-        run([ROOT / "deploy/rust.sh", folder])
+        # Both sources can lag behind a new Rust, so this project asks for a version that they have.
+        Path(folder, "Cargo.toml").write_text('rust-version = "1.93"\n')
+        Path(folder, "deploy").mkdir()
+        run([shutil.copy(ROOT / "deploy/rust.sh", Path(folder, "deploy")), folder])
         run(["cargo", "init", "--name", "hello", "--vcs", "none"])
         assert run(["cargo", "run", "--target-dir", folder]) == "Hello, world!\n"
         run(["cargo", "fmt", "--check"])

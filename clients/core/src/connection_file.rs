@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 
 use crate::bytes::ClusterId;
 use crate::connection::{Connection, Vault};
-use crate::error::{excerpt, ErrorKind, Result};
+use crate::error::{ErrorKind, Result, excerpt};
 use crate::{json, pin_names};
 
 const MAX_FILE_BYTES: usize = 1 << 20;

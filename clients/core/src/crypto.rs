@@ -2,21 +2,21 @@
 //!
 //! Every identifier is computed from its inputs; a received one is never trusted.
 
-use aes_gcm::aead::{AeadInPlace, KeyInit};
 use aes_gcm::Aes256Gcm;
+use aes_gcm::aead::{AeadInOut, KeyInit};
 use hkdf::Hkdf;
 use hmac::{Hmac, Mac};
 use quorumvault_protocol::enc::enc;
 use quorumvault_protocol::group::HASH_BYTES;
 use quorumvault_protocol::opaque_client;
-use rand::rngs::OsRng;
 use rand::RngCore;
+use rand::rngs::OsRng;
 use sha2::{Digest, Sha256, Sha512};
 use zeroize::Zeroizing;
 
 use crate::bytes::{Bytes, ClusterId, Id, Secret};
 use crate::error::{ErrorKind, Result};
-use crate::wire::{RegistrationBody, StartBody, KSF, SUITE};
+use crate::wire::{KSF, RegistrationBody, SUITE, StartBody};
 
 const BOX_VERSION: u8 = 1;
 const NONCE_BYTES: usize = 12;
@@ -55,7 +55,7 @@ pub fn stretch(input: &[u8]) -> Result<Secret> {
         0 => opaque_client::has_memory_for_argon2id(),
         HASH_BYTES => opaque_client::argon2id(input, &mut *output).is_ok(),
         _ => {
-            return Err(ErrorKind::InvalidArgument.error("the input of stretch must have 64 bytes"))
+            return Err(ErrorKind::InvalidArgument.error("the input of stretch must have 64 bytes"));
         }
     };
     if !has_memory {
@@ -155,7 +155,7 @@ impl SealedBox {
             .cipher(export_key)
             .and_then(|cipher| {
                 cipher
-                    .encrypt_in_place_detached(&nonce.into(), &aad, &mut text)
+                    .encrypt_inout_detached(&nonce.into(), &aad, text.as_mut_slice().into())
                     .ok()
             })
             .ok_or_else(|| ErrorKind::Internal.error("a key cannot be encrypted"))?;
@@ -170,7 +170,7 @@ impl SealedBox {
         let aad = enc(self.aad_label, &[registration]).ok()?;
         let mut text = ciphertext.to_vec();
         self.cipher(export_key)?
-            .decrypt_in_place_detached(nonce.into(), &aad, &mut text, tag.into())
+            .decrypt_inout_detached(nonce.into(), &aad, text.as_mut_slice().into(), tag.into())
             .ok()?;
         Some(text.into())
     }

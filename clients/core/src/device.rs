@@ -5,7 +5,7 @@ use zeroize::Zeroizing;
 use crate::crypto::Hash;
 use crate::effect::{Effect, EffectResult};
 use crate::error::{ErrorKind, Result};
-use crate::host::{failure, Host, Running};
+use crate::host::{Host, Running, failure};
 
 /// Has the host call [`crate::stretch`].
 pub(crate) async fn stretch_in(host: &Host, input: &Hash) -> Result<Hash> {

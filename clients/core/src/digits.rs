@@ -11,7 +11,7 @@ mod similar;
 
 use zeroize::Zeroizing;
 
-use crate::bytes::{hex, SecretText};
+use crate::bytes::{SecretText, hex};
 use crate::error::{Error, ErrorKind, Result};
 use crate::key::Key;
 use reading::Readings;

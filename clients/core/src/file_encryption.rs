@@ -11,7 +11,7 @@
 //! says whether it is the last, so a changed, truncated, reordered or extended file does not decrypt.
 //! Neither direction keeps more than one segment between calls.
 
-use aes_gcm::{AeadInPlace, Aes256Gcm, KeyInit};
+use aes_gcm::{AeadInOut, Aes256Gcm, KeyInit};
 use hkdf::Hkdf;
 use sha2::Sha256;
 use zeroize::Zeroizing;

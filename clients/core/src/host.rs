@@ -9,7 +9,7 @@ use std::task::Poll;
 
 use crate::crypto;
 use crate::effect::{Effect, EffectId, EffectResult, Started, Step};
-use crate::error::{excerpt, Error, ErrorKind, Result, UnavailableReason};
+use crate::error::{Error, ErrorKind, Result, UnavailableReason, excerpt};
 
 /// Milliseconds since the first step of the call, or a span of them.
 pub(crate) type Millis = u64;

@@ -1,11 +1,11 @@
 //! JSON that may have secrets in it: no error quotes a value, and buffers are wiped.
 
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::error::Category;
 
 use crate::bytes::SecretText;
-use crate::error::{excerpt, ErrorKind, Result};
+use crate::error::{ErrorKind, Result, excerpt};
 
 /// More than any request or state has, so that no growing buffer leaves a copy behind.
 const BUFFER_BYTES: usize = 16_384;

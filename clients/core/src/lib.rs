@@ -46,17 +46,17 @@ mod wire;
 
 pub use bytes::{Bytes, ClusterId, Id, Secret, SecretText};
 pub use call::Call;
-pub use certificate::{check_certificate, CertificateCheck, Holder, Peer};
+pub use certificate::{CertificateCheck, Holder, Peer, check_certificate};
 pub use connection::{Connection, Endpoint, Vault};
-pub use connection_file::{read_connection, ConnectionReading, ConnectionSource};
+pub use connection_file::{ConnectionReading, ConnectionSource, read_connection};
 pub use crypto::stretch;
 pub use effect::{
     Effect, EffectId, EffectResult, Headers, HttpRequest, Input, NoAnswerCause, Race, Started,
     Step, StorageFailure, VaultRole,
 };
 pub use error::{
-    guarded, Charged, Error, ErrorDetails, ErrorKind, Obstacle, PasskeyReason, Result, StateReason,
-    UnavailableReason,
+    Charged, Error, ErrorDetails, ErrorKind, Obstacle, PasskeyReason, Result, StateReason,
+    UnavailableReason, guarded,
 };
 pub use json::from_json;
 pub use key::Key;

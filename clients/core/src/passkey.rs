@@ -10,7 +10,7 @@
 //! The checksum tells a damaged blob from a passkey that gives another output. Version 1 has none.
 //! The host talks to the authenticator, and this module decides whether to rely on its answers.
 
-use aes_gcm::{AeadInPlace, Aes256Gcm, KeyInit};
+use aes_gcm::{AeadInOut, Aes256Gcm, KeyInit};
 use hkdf::Hkdf;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -18,7 +18,7 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use crate::bytes::{Bytes, Secret};
-use crate::crypto::{random, MAX_BACKUP_KEY_BYTES};
+use crate::crypto::{MAX_BACKUP_KEY_BYTES, random};
 use crate::error::{Error, ErrorKind, PasskeyReason, Result};
 
 const VERSION: u8 = 2;
@@ -151,7 +151,8 @@ pub fn open(blob: &[u8], prf_output: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
     let parts = Parts::of(blob)?;
     let mut key = Zeroizing::new(parts.ciphertext.to_vec());
     let (nonce, tag) = (parts.nonce.into(), parts.tag.into());
-    match cipher(prf_output)?.decrypt_in_place_detached(nonce, parts.header, &mut key, tag) {
+    let text = key.as_mut_slice().into();
+    match cipher(prf_output)?.decrypt_inout_detached(nonce, parts.header, text, tag) {
         Ok(()) => Ok(key),
         Err(_) if blob[0] == VERSION => Err(PasskeyReason::OtherOutput.error(
             "the blob is intact, but the passkey gives another output here than when it was \
@@ -178,7 +179,7 @@ pub(crate) fn seal(
     let header = [&[VERSION][..], salt, &nonce, &length, credential_id].concat();
     let mut text = Zeroizing::new(backup_key.to_vec());
     let tag = cipher(prf_output)?
-        .encrypt_in_place_detached(&nonce.into(), &header, &mut text)
+        .encrypt_inout_detached(&nonce.into(), &header, text.as_mut_slice().into())
         .map_err(|_| ErrorKind::Internal.error("a key cannot be encrypted"))?;
     let mut blob = [&header[..], &text, &tag].concat();
     blob.extend_from_slice(&Sha256::digest(&blob)[..CHECKSUM_BYTES]);
@@ -206,7 +207,7 @@ impl<'a> Parts<'a> {
                 return Err(PasskeyReason::UnknownVersion.error(&format!(
                     "the passkey blob has version {version}, which this app does not know; \
                      update the app"
-                )))
+                )));
             }
         };
         body.and_then(Self::of_body).ok_or_else(|| {

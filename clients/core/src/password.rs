@@ -7,8 +7,8 @@
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
-use unicode_normalization::char::canonical_combining_class;
 use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::canonical_combining_class;
 use zeroize::Zeroizing;
 
 use crate::bytes::Secret;
@@ -225,7 +225,8 @@ mod tests {
                 "[b]\n0003..0004",
                 "[c]\n0005..0006",
             ];
-            assert_eq!(CodePoints::of_section(&text.join(end), "b").0, [3..=4]);
+            let section = CodePoints::of_section(&text.join(end), "b");
+            assert_eq!(section.0, std::slice::from_ref(&(3..=4)));
         }
     }
 

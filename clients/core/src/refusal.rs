@@ -1,6 +1,6 @@
 //! Turns the refusal of a node into an error, with the next step.
 
-use crate::error::{excerpt, Charged, Error, ErrorKind, UnavailableReason};
+use crate::error::{Charged, Error, ErrorKind, UnavailableReason, excerpt};
 use crate::json;
 use crate::wire::Problem;
 

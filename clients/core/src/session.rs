@@ -3,13 +3,13 @@
 //! A session has the nodes, the state, and what the call has cost so far. It checks every answer
 //! against the pins and against the newest receipt, which must never go back.
 
-use crate::bytes::{base64url, ClusterId, Id, SecretText};
+use crate::bytes::{ClusterId, Id, SecretText, base64url};
 use crate::crypto;
 use crate::effect::NoAnswerCause;
-use crate::error::{excerpt, Charged, Error, ErrorKind, Result, UnavailableReason};
+use crate::error::{Charged, Error, ErrorKind, Result, UnavailableReason, excerpt};
 use crate::host::{Host, Millis};
 use crate::json;
-use crate::memory::{Memory, OfAccount, OUTLIVES_CALLS};
+use crate::memory::{Memory, OUTLIVES_CALLS, OfAccount};
 use crate::nodes::{Node, Nodes, Source};
 use crate::pace::Pace;
 use crate::phase::Phase;
@@ -17,7 +17,7 @@ use crate::provenance::CACHE_REMEDY;
 use crate::state::State;
 use crate::storage;
 use crate::transport::{Reply, Request, Response, Silence, Stage, Transport};
-use crate::wire::{Message, Problem, Receipt, VaultAnswer, KSF, SUITE};
+use crate::wire::{KSF, Message, Problem, Receipt, SUITE, VaultAnswer};
 
 const OTHER_ACCOUNT: &str = "the state belongs to another account, or the token does; check the \
     token, and use a separate state for each account";

@@ -2,7 +2,7 @@
 
 use crate::effect::{Effect, EffectResult, StorageFailure};
 use crate::error::{Error, ErrorKind, Result, StateReason};
-use crate::host::{failure, Host, Millis, SUSPENDED_MS};
+use crate::host::{Host, Millis, SUSPENDED_MS, failure};
 use crate::memory::Memory;
 use crate::state::State;
 
@@ -41,7 +41,7 @@ pub(crate) async fn remove(host: &Host, memory: &Memory, force: bool) -> Result<
                     "the state holds an interrupted guess or registration, which may be the only \
                      way to the key; nothing was removed. Recover the key or resume the \
                      registration first, or force the removal",
-                ))
+                ));
             }
             Err(error) if !is_damaged(&error) => return Err(error),
             _ => {}
@@ -67,7 +67,7 @@ async fn perform_with_lock(host: &Host, effect: Effect) -> Result<EffectResult> 
             EffectResult::InUse if host.sleep(LOCK_POLL_MS).await? => {}
             EffectResult::InUse => {
                 return Err(StateReason::InUse
-                    .error("the state is in use by another call; wait until that is over"))
+                    .error("the state is in use by another call; wait until that is over"));
             }
             result => return Ok(result),
         }

@@ -7,9 +7,9 @@ use crate::connection::Vault;
 use crate::effect::{
     Effect, EffectId, EffectResult, Headers, HttpRequest, NoAnswerCause, Race, VaultRole,
 };
-use crate::error::{excerpt, ErrorKind, Result};
-use crate::host::{failure, Finished, Host, Millis, Running};
-use crate::provenance::{doubtful_id, is_cached, is_foreign, REFRESH_PAUSES_MS};
+use crate::error::{ErrorKind, Result, excerpt};
+use crate::host::{Finished, Host, Millis, Running, failure};
+use crate::provenance::{REFRESH_PAUSES_MS, doubtful_id, is_cached, is_foreign};
 use crate::wire::Receipt;
 
 const MAX_RETRY_AFTER_S: u64 = 3_600;

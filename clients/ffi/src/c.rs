@@ -1,6 +1,6 @@
 //! The functions of `include/quorumvault.h`.
 
-use crate::{invoke, Reply};
+use crate::{Reply, invoke};
 
 /// `quorumvault_reply`, followed by the owner of its bytes, which C does not see.
 #[repr(C)]
@@ -14,7 +14,7 @@ pub struct RawReply {
 
 /// # Safety
 /// Each pointer is null, or that many bytes can be read there until this returns.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorumvault_invoke(
     json: *const u8,
     json_length: usize,
@@ -34,7 +34,7 @@ pub unsafe extern "C" fn quorumvault_invoke(
 
 /// # Safety
 /// `reply` is null, or a result of `quorumvault_invoke` that has not been freed.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorumvault_reply_free(reply: *mut RawReply) {
     if !reply.is_null() {
         // SAFETY: it came from `Box::into_raw`.

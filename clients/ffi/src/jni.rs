@@ -2,16 +2,16 @@
 
 use std::ptr::null_mut;
 
-use jni_sys::{jbyteArray, jobject, jobjectArray, jsize, JNIEnv};
+use jni_sys::{JNIEnv, jbyteArray, jobject, jobjectArray, jsize};
 use zeroize::Zeroizing;
 
-use crate::{invoke, MAX_REQUEST_BYTES};
+use crate::{MAX_REQUEST_BYTES, invoke};
 
 /// Returns `[json, data]`, or null while the JVM has an `OutOfMemoryError` to throw.
 ///
 /// # Safety
 /// Only the JVM may call it, for a method `([B[B)[[B`.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub unsafe extern "system" fn Java_quorumvault_Native_invoke(
     env: *mut JNIEnv,
     _class: jobject,
@@ -27,31 +27,40 @@ unsafe fn invoke_with_arrays(
     json: jbyteArray,
     data: jbyteArray,
 ) -> Option<jobjectArray> {
-    let reply = invoke(&read(env, json)?, &read(env, data)?);
-    let (json, data) = (write(env, &reply.json)?, write(env, &reply.data)?);
-    let class = (**env).GetObjectClass?(env, json);
-    let pair = present((**env).NewObjectArray?(env, 2, class, json))?;
-    (**env).SetObjectArrayElement?(env, pair, 1, data);
-    Some(pair)
+    // SAFETY: the arguments are those that the JVM has passed.
+    unsafe {
+        let reply = invoke(&read(env, json)?, &read(env, data)?);
+        let (json, data) = (write(env, &reply.json)?, write(env, &reply.data)?);
+        let class = ((**env).v1_1.GetObjectClass)(env, json);
+        let pair = present(((**env).v1_1.NewObjectArray)(env, 2, class, json))?;
+        ((**env).v1_1.SetObjectArrayElement)(env, pair, 1, data);
+        Some(pair)
+    }
 }
 
 /// Copies an array, but no more than `invoke` needs to see that it is too long.
 unsafe fn read(env: *mut JNIEnv, array: jbyteArray) -> Option<Zeroizing<Vec<u8>>> {
-    if array.is_null() {
-        return Some(Zeroizing::default());
+    // SAFETY: the arguments are those that the JVM has passed.
+    unsafe {
+        if array.is_null() {
+            return Some(Zeroizing::default());
+        }
+        let most = jsize::try_from(MAX_REQUEST_BYTES + 1).ok()?;
+        let length = ((**env).v1_1.GetArrayLength)(env, array).min(most);
+        let mut bytes = Zeroizing::new(vec![0_u8; length.try_into().ok()?]);
+        ((**env).v1_1.GetByteArrayRegion)(env, array, 0, length, bytes.as_mut_ptr().cast());
+        Some(bytes)
     }
-    let most = jsize::try_from(MAX_REQUEST_BYTES + 1).ok()?;
-    let length = (**env).GetArrayLength?(env, array).min(most);
-    let mut bytes = Zeroizing::new(vec![0_u8; length.try_into().ok()?]);
-    (**env).GetByteArrayRegion?(env, array, 0, length, bytes.as_mut_ptr().cast());
-    Some(bytes)
 }
 
 unsafe fn write(env: *mut JNIEnv, bytes: &[u8]) -> Option<jbyteArray> {
-    let length = bytes.len().try_into().ok()?;
-    let array = present((**env).NewByteArray?(env, length))?;
-    (**env).SetByteArrayRegion?(env, array, 0, length, bytes.as_ptr().cast());
-    Some(array)
+    // SAFETY: the arguments are those that the JVM has passed.
+    unsafe {
+        let length = bytes.len().try_into().ok()?;
+        let array = present(((**env).v1_1.NewByteArray)(env, length))?;
+        ((**env).v1_1.SetByteArrayRegion)(env, array, 0, length, bytes.as_ptr().cast());
+        Some(array)
+    }
 }
 
 fn present(object: jobject) -> Option<jobject> {

@@ -3,13 +3,13 @@
 use quorumvault_core::file_encryption::{Decryptor, Encryptor};
 use quorumvault_core::passkey::{self, Answer, Salt};
 use quorumvault_core::{
-    check_certificate, digits, from_json, read_connection, stretch, Call, CertificateCheck,
-    ConnectionSource, ErrorKind, Input, Key, Result, Secret, SecretText, Task,
+    Call, CertificateCheck, ConnectionSource, ErrorKind, Input, Key, Result, Secret, SecretText,
+    Task, check_certificate, digits, from_json, read_connection, stretch,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::handles::{unusable, Handle, Handles};
-use crate::{Reply, MAX_REQUEST_BYTES};
+use crate::handles::{Handle, Handles, unusable};
+use crate::{MAX_REQUEST_BYTES, Reply};
 
 static OBJECTS: Handles<Object> = Handles::new();
 

@@ -6,7 +6,7 @@ use zeroize::Zeroize;
 const MAX_RANDOM_BYTES: usize = 65_536;
 
 #[link(wasm_import_module = "quorumvault")]
-extern "C" {
+unsafe extern "C" {
     fn random(start: *mut u8, length: usize);
 }
 
@@ -21,14 +21,14 @@ fn fill_randomly(bytes: &mut [u8]) -> Result<(), getrandom::Error> {
 
 getrandom::register_custom_getrandom!(fill_randomly);
 
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn quorumvault_alloc(length: usize) -> *mut u8 {
     Box::into_raw(vec![0_u8; length].into_boxed_slice()).cast()
 }
 
 /// # Safety
 /// `start` is a result of `quorumvault_alloc(length)` that has not been freed.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorumvault_free(start: *mut u8, length: usize) {
     // SAFETY: it came from `Box::into_raw` of a slice with this length.
     unsafe { Box::from_raw(std::ptr::slice_from_raw_parts_mut(start, length)) }.zeroize();

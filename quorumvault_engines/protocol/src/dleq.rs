@@ -15,8 +15,8 @@ use sha2::{Digest, Sha512};
 use zeroize::Zeroizing;
 
 use crate::enc::enc;
-use crate::group::{element, encode, exact, Malformed, ELEMENT_BYTES, SCALAR_BYTES};
-use crate::threshold::{seat_scalar, Scheme, SubsetPrf, MAX_SEATS};
+use crate::group::{ELEMENT_BYTES, Malformed, SCALAR_BYTES, element, encode, exact};
+use crate::threshold::{MAX_SEATS, Scheme, SubsetPrf, seat_scalar};
 
 pub const CLUSTER_ID_BYTES: usize = 16;
 pub const REGISTRATION_ID_BYTES: usize = 32;

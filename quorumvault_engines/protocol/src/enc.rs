@@ -24,7 +24,7 @@ pub fn enc(label: &str, fields: &[&[u8]]) -> Result<Vec<u8>, Malformed> {
         _ => {
             return Err(Malformed::new(format!(
                 "enc({label:?}): at most {MAX_LABEL_BYTES} label bytes and {MAX_FIELDS} fields"
-            )))
+            )));
         }
     };
     let total = 2 + usize::from(label_bytes) + fields.iter().map(|f| 4 + f.len()).sum::<usize>();

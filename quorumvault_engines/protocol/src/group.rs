@@ -5,7 +5,6 @@
 use curve25519_dalek::ristretto::{CompressedRistretto, RistrettoPoint};
 use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::IsIdentity;
-use sha2::digest::Output;
 use sha2::{Digest, Sha512};
 use std::fmt;
 use zeroize::{Zeroize, Zeroizing};
@@ -88,10 +87,10 @@ pub fn wide(name: &str, bytes: &[u8]) -> Result<Scalar, Malformed> {
 }
 
 /// Moves a secret hash or MAC to memory that is wiped later, and wipes the library's copy.
-pub fn into_wiped(mut output: Output<Sha512>) -> Zeroizing<[u8; HASH_BYTES]> {
+pub fn into_wiped(mut output: impl AsMut<[u8; HASH_BYTES]>) -> Zeroizing<[u8; HASH_BYTES]> {
     let mut copy = Zeroizing::new([0; HASH_BYTES]);
-    copy.copy_from_slice(&output);
-    output.zeroize();
+    copy.copy_from_slice(output.as_mut());
+    output.as_mut().zeroize();
     copy
 }
 

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha512};
 use std::fmt;
 use zeroize::{Zeroize, Zeroizing};
 
-use crate::group::{self, exact, Malformed, ELEMENT_BYTES, HASH_BYTES, SCALAR_BYTES};
+use crate::group::{self, ELEMENT_BYTES, HASH_BYTES, Malformed, SCALAR_BYTES, exact};
 
 pub const KE1_BYTES: usize = 96;
 pub const KE2_BYTES: usize = 320;

@@ -11,7 +11,7 @@
 
 use crate::dleq::{self, Binding, Proven};
 use crate::enc::enc;
-use crate::group::{Malformed, ELEMENT_BYTES};
+use crate::group::{ELEMENT_BYTES, Malformed};
 use crate::{sign, threshold};
 
 /// A vault has this many seats, and a client needs the signing key of each.

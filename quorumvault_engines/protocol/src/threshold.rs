@@ -13,7 +13,7 @@ use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::VartimeMultiscalarMul;
 use zeroize::Zeroizing;
 
-use crate::group::{element, encode, wide, Malformed, ELEMENT_BYTES};
+use crate::group::{ELEMENT_BYTES, Malformed, element, encode, wide};
 
 /// Seats are numbered from 1. With nine, the search for wrong shares has fewer than 512 subsets,
 /// and every interpolation weight is below 2^63. A cluster has five.
@@ -99,11 +99,7 @@ fn scaled_weight(scheme: Scheme, set: SeatSet, seat: u8) -> i64 {
 
 fn signed(value: i64) -> Scalar {
     let magnitude = Scalar::from(value.unsigned_abs());
-    if value < 0 {
-        -magnitude
-    } else {
-        magnitude
-    }
+    if value < 0 { -magnitude } else { magnitude }
 }
 
 /// Computes k_j from exactly the C(n-1, n-t) sets that contain the seat.

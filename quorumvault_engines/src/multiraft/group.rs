@@ -305,7 +305,7 @@ impl Group {
             Some(EntryType::EntryNormal) | None => {
                 return Err(Refusal::Value(format!(
                     "an entry of kind {kind} changes no configuration: 1 or 2 does"
-                )))
+                )));
             }
         };
         if let Some(Ok(state)) = change.map(|change| self.raw.apply_conf_change(&change)) {

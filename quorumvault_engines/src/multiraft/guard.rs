@@ -2,7 +2,7 @@
 //! exception would leave a partly changed core in use.
 
 use std::any::Any;
-use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs one entry point; a panic inside it ends the process.
 pub fn or_abort<T>(entry: &str, body: impl FnOnce() -> T) -> T {

@@ -217,7 +217,7 @@ pub fn encode_conf_change(changes: &[(u8, u64)], context: &[u8]) -> Result<Vec<u
         other => {
             return Err(format!(
                 "change kind {other}: 0 adds a voter, 1 removes, 2 adds a learner"
-            ))
+            ));
         }
     };
     if *node == 0 {

@@ -1,8 +1,8 @@
 //! The MAC of a stored value, the sum of a table, and the row that ties all sums to one
 //! transaction (I9). `cluster/storage/format.py` describes the format.
 
-use row_hmac::{Hmac, KeyInit as _, Mac as _};
-use row_sha2::{Digest, Sha256};
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::Error;

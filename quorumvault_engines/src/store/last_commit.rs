@@ -14,11 +14,11 @@
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::ptr;
-use std::sync::atomic::{fence, AtomicPtr, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 
-use super::failed_commit::{OlderMeta, META_BYTES};
-use super::pages::{METAS, META_TXN_AT};
 use super::Error;
+use super::failed_commit::{META_BYTES, OlderMeta};
+use super::pages::{META_TXN_AT, METAS};
 
 /// The number of the last transaction that this process committed, or found when it opened the store.
 pub struct LastCommit {

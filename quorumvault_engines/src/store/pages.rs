@@ -151,10 +151,10 @@ pub fn nodes<'a>(
     {
         return Err(damaged(page, format!("invalid bounds {lower} and {upper}")));
     }
-    let offsets = data[HEADER_BYTES..lower].chunks_exact(2);
+    let (offsets, _) = data[HEADER_BYTES..lower].as_chunks::<2>();
     let mut nodes = Vec::with_capacity(offsets.len());
     let mut spans = Vec::with_capacity(offsets.len());
-    for offset in offsets.map(|offset| number::<2>(offset, 0) as usize) {
+    for offset in offsets.iter().map(|offset| number::<2>(offset, 0) as usize) {
         let outside = || damaged(page, format!("the node at {offset} is out of bounds"));
         let node = Node::at(data, offset, kind).ok_or_else(outside)?;
         let end = offset + NODE_BYTES + node.key.len() + node.data.len();

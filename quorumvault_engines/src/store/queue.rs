@@ -3,14 +3,14 @@
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
-use std::sync::mpsc::{channel, Receiver, Sender};
 use std::sync::Mutex;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Instant;
 
 use pyo3::prelude::*;
 
 use super::tables::Batch;
-use super::{batch_from, Error, PyOp, StoreEnv};
+use super::{Error, PyOp, StoreEnv, batch_from};
 
 #[pyclass(frozen, module = "quorumvault_engines._engines")]
 pub struct CommitQueue {

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use super::format::{Table, TABLES};
+use super::format::{TABLES, Table};
 
 /// Linux may cut a larger request to this, its default read-ahead.
 const WINDOW_BYTES: usize = 128 << 10;

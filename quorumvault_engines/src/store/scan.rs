@@ -13,10 +13,10 @@ use std::thread;
 
 use pyo3::prelude::*;
 
-use super::format::{self, Macs, Row, Sum, Sums, Table, STORE, TABLES, TXN_KEY};
+use super::Error;
+use super::format::{self, Macs, Row, STORE, Sum, Sums, TABLES, TXN_KEY, Table};
 use super::pages::{Meta, PageFile};
 use super::trees::{Outline, Trees};
-use super::Error;
 use crate::census::{Rules, Tally};
 use crate::packed::{Id, Pair};
 

@@ -8,12 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use heed::types::Bytes;
-use heed::{Database, Env, EnvFlags, EnvOpenOptions, MdbError, PutFlags, RoTxn, RwTxn, WithoutTls};
+use heed::{
+    CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, MdbError, PutFlags, RoTxn, RwTxn,
+    WithoutTls,
+};
 
-use super::format::{self, Macs, Row, Sum, Sums, Table, STORE, TABLES, TXN_KEY};
-use super::last_commit::{check_lock_file, LastCommit};
-use super::read_ahead::ReadAhead;
 use super::Error;
+use super::format::{self, Macs, Row, STORE, Sum, Sums, TABLES, TXN_KEY, Table};
+use super::last_commit::{LastCommit, check_lock_file};
+use super::read_ahead::ReadAhead;
 use crate::packed::{self, Id};
 
 /// A map must consist of whole pages of the system.
@@ -31,9 +34,11 @@ pub enum Op {
 
 pub type Batch = Vec<(Table, Op)>;
 
+type Databases<'txn> = [Database<'txn, Bytes, Bytes>; TABLES.len()];
+
 pub struct Tables {
     env: Env<WithoutTls>,
-    dbs: Vec<Database<Bytes, Bytes>>,
+    dbs: Databases<'static>,
     macs: Macs,
     /// As on disk; None before the first batch of a new store.
     sums: Mutex<Option<Sums>>,
@@ -51,15 +56,20 @@ impl Tables {
         // SAFETY: only LMDB may change a mapped file. The caller holds the lock of the directory,
         // and no flag turns off LMDB's own locks or its fsync.
         let env = unsafe { options.flags(EnvFlags::NO_READ_AHEAD).open(path) }?;
-        let mut txn = env.write_txn()?;
-        let dbs = TABLES
-            .iter()
-            .map(|name| env.create_database(&mut txn, Some(name)));
-        let dbs: Vec<Database<Bytes, Bytes>> = dbs.collect::<Result<_, _>>()?;
-        let get = |key: &[u8]| Ok(dbs[STORE].get(&txn, key)?.map(<[u8]>::to_vec));
-        let sums = (!new).then(|| format::read_sums(&macs, get)).transpose()?;
-        let page_bytes = dbs[STORE].stat(&txn)?.page_size as usize;
-        txn.commit()?; // It writes nothing if the tables exist.
+        let (mut sums, mut page_bytes) = (None, 0);
+        // The commit writes nothing if the tables exist, and an error prevents it.
+        let opened = env.create_databases_and_commit(env.write_txn()?, |opener, txn| {
+            let dbs = TABLES
+                .iter()
+                .map(|name| opener.create_database(txn, Some(name)));
+            let dbs: Vec<_> = dbs.collect::<Result<_, _>>()?;
+            let dbs: Databases = std::array::from_fn(|table| dbs[table]);
+            let get = |key: &[u8]| Ok(dbs[STORE].get(txn, key)?.map(<[u8]>::to_vec));
+            sums = (!new).then(|| format::read_sums(&macs, get)).transpose()?;
+            page_bytes = dbs[STORE].stat(txn)?.page_size as usize;
+            Ok::<_, Error>(CommitOrAbort::<_, ()>::Commit(dbs))
+        });
+        let dbs = opened?.unwrap_commit();
         let last = env.read_txn()?.id() as u64;
         let last_commit = LastCommit::new(&env.try_clone_inner_file()?, page_bytes, last)?;
         Ok(Self {

@@ -6,14 +6,14 @@
 //! list. Free pages, gaps and padding are not checked.
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::pages::{
-    self, damaged, number, Counts, Meta, Node, PageFile, Tree, BIG_DATA, BRANCH, HEADER_BYTES,
-    LEAF, MAX_DEPTH, METAS, NO_PAGE, SUB_TREE,
-};
 use super::Error;
+use super::pages::{
+    self, BIG_DATA, BRANCH, Counts, HEADER_BYTES, LEAF, MAX_DEPTH, METAS, Meta, NO_PAGE, Node,
+    PageFile, SUB_TREE, Tree, damaged, number,
+};
 
 /// The last pages may be missing: LMDB never writes one that was taken and freed at once.
 const SPARE_PAGES: u64 = 1024;
@@ -208,7 +208,8 @@ impl<'a> Trees<'a> {
 
     /// A row of the free list: a transaction, and how many and which pages it freed, descending.
     fn free_pages(&self, by: u64, txn: &[u8], list: &[u8]) -> Result<(), Error> {
-        let numbers: Vec<u64> = list.chunks_exact(8).map(|n| number::<8>(n, 0)).collect();
+        let (numbers, _) = list.as_chunks();
+        let numbers: Vec<u64> = numbers.iter().copied().map(u64::from_le_bytes).collect();
         let valid = txn.len() == 8
             && (1..=self.meta.txn).contains(&number::<8>(txn, 0))
             && list.len() == 8 * numbers.len()

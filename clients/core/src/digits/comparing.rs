@@ -1,6 +1,6 @@
 //! Names the differences between typed digits and the right ones.
 
-use super::{listed, mistyped, place, GROUP};
+use super::{GROUP, listed, mistyped, place};
 use crate::error::Error;
 
 #[derive(Clone, Copy)]

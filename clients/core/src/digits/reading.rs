@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
-use super::{Digits, DIGITS, GROUP, GROUPS, MAX_TEXT_BYTES, UNREADABLE};
+use super::{DIGITS, Digits, GROUP, GROUPS, MAX_TEXT_BYTES, UNREADABLE};
 use crate::error::{ErrorKind, Result};
 
 /// Those of Python's `str.splitlines`.

@@ -1,6 +1,6 @@
 //! Generates the keys within one or two typing errors of what was typed.
 
-use super::{Digits, DIGITS, GROUP, GROUPS, GROUPS_IN_LINE, HEX, UNREADABLE};
+use super::{DIGITS, Digits, GROUP, GROUPS, GROUPS_IN_LINE, HEX, UNREADABLE};
 use crate::key::Key;
 
 /// Undoes one typing error.

@@ -27,8 +27,7 @@ use crate::wire::{AttemptAnswer, AttemptBody};
 /// Devices that are proving the password may have taken all guesses, or ended the era.
 const OTHER_DEVICE_WAITS_MS: [Millis; 7] = [250, 500, 1_000, 1_000, 1_000, 2_000, 2_000];
 
-const TRY_NOT_SAVED: &str =
-    "The guess was counted. Call again when the state can be written: that finishes the same attempt";
+const TRY_NOT_SAVED: &str = "The guess was counted. Call again when the state can be written: that finishes the same attempt";
 
 type Attempted = Checked<AttemptAnswer>;
 
@@ -110,7 +109,7 @@ pub(super) async fn try_password(
                     attempt,
                     answer,
                     keys,
-                })
+                });
             }
             Ok((answer, None)) => answer,
             Err(error) => return Err(probably_wrong(session, &attempt, error)),

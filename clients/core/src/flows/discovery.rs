@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::host::Millis;
 use crate::nodes::Source;
 use crate::phase::Phase;
-use crate::session::{too_few_seats, Session, Verdict};
+use crate::session::{Session, Verdict, too_few_seats};
 use crate::transport::Request;
 
 const SAME_MOMENT_MS: Millis = 15;

@@ -8,7 +8,7 @@ use super::discovery::{describe, discover, is_identified};
 use super::round::{End, Round};
 use crate::error::Result;
 use crate::host::Millis;
-use crate::nodes::{NodeAndSeat, Source, MAJORITY};
+use crate::nodes::{MAJORITY, NodeAndSeat, Source};
 use crate::session::{Answer, Checked, Objection, Refusal, Session, Verdict};
 use crate::transport::Request;
 use crate::wire::Message;
@@ -30,7 +30,7 @@ pub(super) async fn next_response(
             .await?
         {
             verdict @ (None | Some(Verdict::Answer(_) | Verdict::Refusal(_))) => {
-                return Ok(verdict)
+                return Ok(verdict);
             }
             // If the node has refused the pins, the call must now ask for the vault's description.
             Some(_) => describe(session, 1).await?,
@@ -143,7 +143,7 @@ impl AnyNode {
                 ) if self.is_excluded(session, source.endpoint) => {}
                 Some(Verdict::Answer(answer)) => return Ok(Some(answer)),
                 Some(Verdict::Refusal(refusal)) if refusal.problem.is_about_the_request() => {
-                    return Err(refusal.error)
+                    return Err(refusal.error);
                 }
                 Some(Verdict::Refusal(refusal)) => {
                     refusals.add(session, refusal, self.confirmed_by)?

@@ -19,7 +19,7 @@ mod typed_password;
 mod upload;
 
 use crate::account_name::NameCheck;
-use crate::bytes::{hex, Secret};
+use crate::bytes::{Secret, hex};
 use crate::connection::Connection;
 use crate::crypto::{self, MAX_BACKUP_KEY_BYTES};
 use crate::effect::VaultRole;

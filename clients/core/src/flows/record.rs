@@ -2,7 +2,7 @@
 
 use super::agreement::confirm_restore;
 use super::discovery::{self, discover};
-use super::failover::{ask, try_to_ask, AnyNode, Seats};
+use super::failover::{AnyNode, Seats, ask, try_to_ask};
 use super::round::{End, Round};
 use super::upload;
 use crate::bytes::Id;

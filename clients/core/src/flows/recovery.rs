@@ -10,7 +10,7 @@
 //! The right password must also get the key (I13). So no attempt is sent before the device is known
 //! to be able to finish it, and a saved attempt outlasts calls with other passwords.
 
-use super::attempt::{self, wrong_password, RightGuess};
+use super::attempt::{self, RightGuess, wrong_password};
 use super::discovery::discover;
 use super::{proof, record, saved_proof, typed_password};
 use crate::device::DeviceCheck;
@@ -65,10 +65,10 @@ async fn log_in(
         })
         .unwrap_or(&password.first);
     let mut released = saved_proof::send(session, form, record.as_ref()).await?;
-    if let Some(released) = released.take_if(|each| !each.needs_new_proof) {
-        if let Some(recovered) = saved_proof::open_key(session, released, form).await? {
-            return Ok(recovered);
-        }
+    if let Some(released) = released.take_if(|each| !each.needs_new_proof)
+        && let Some(recovered) = saved_proof::open_key(session, released, form).await?
+    {
+        return Ok(recovered);
     }
     let saved = attempt::saved_for(&session.state, form);
     if let Some(saved) = saved.as_ref().filter(|each| each.opened.is_none()) {

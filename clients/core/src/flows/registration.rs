@@ -11,13 +11,13 @@
 
 use super::agreement::confirm_restore;
 use super::discovery::discover;
-use super::failover::{ask, Seats};
+use super::failover::{Seats, ask};
 use super::record::was_used;
 use super::round::Round;
 use super::upload::{begin_put, objection, request_for};
 use crate::error::{Error, ErrorKind, Result, UnavailableReason};
 use crate::json;
-use crate::nodes::{Source, MAJORITY};
+use crate::nodes::{MAJORITY, Source};
 use crate::session::{Answer, Checked, Session};
 use crate::state::{OpenRegistration, Unconfirmed};
 use crate::task::Registered;
@@ -264,7 +264,7 @@ async fn compare(
         Err(error) if error.is_lost_race() => {
             return Err(
                 ErrorKind::Tampered.error(format!("a node refused to show the record: {error}"))
-            )
+            );
         }
         result => result?,
     };
@@ -302,7 +302,7 @@ fn doubts_in(
                 "{who} could not open what it keeps (its HSM is away)"
             )),
             Some(content) if content != new.content => {
-                return Err(other_data(session, new, source, reached))
+                return Err(other_data(session, new, source, reached));
             }
             Some(_) => {}
         }

@@ -8,7 +8,7 @@ use quorumvault_protocol::opaque_client::{self, Ksf};
 use quorumvault_protocol::sign::{self, SEED_BYTES};
 
 use super::discovery::discover_and_send;
-use super::failover::{next_response, Seats};
+use super::failover::{Seats, next_response};
 use super::record;
 use super::round::{End, Round};
 use super::start::{preview, start};
@@ -111,11 +111,11 @@ pub(super) async fn seal(
     let candidates = |session: &Session| session.nodes.one_per_seat(session.host.now(), &[]);
     let first = next_response(session, &mut starts, &candidates, MAJORITY, End::Patience).await?;
     let mut early = None;
-    if let Some(Verdict::Answer(answer)) = &first {
-        if let Some(StartAnswer { response, .. }) = preview(session, &body, answer) {
-            let input = oprf_output(&response).ok();
-            early = input.map(|input| (response, EarlyStretch::start(&session.host, &input)));
-        }
+    if let Some(Verdict::Answer(answer)) = &first
+        && let Some(StartAnswer { response, .. }) = preview(session, &body, answer)
+    {
+        let input = oprf_output(&response).ok();
+        early = input.map(|input| (response, EarlyStretch::start(&session.host, &input)));
     }
     starts.put_back(first);
     let mut seats = Seats::new(MAJORITY);

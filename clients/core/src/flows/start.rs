@@ -13,7 +13,7 @@ use crate::bytes::Id;
 use crate::crypto;
 use crate::error::{Error, ErrorKind, Result};
 use crate::json;
-use crate::nodes::{Source, MAJORITY};
+use crate::nodes::{MAJORITY, Source};
 use crate::session::{Answer, Checked, Objection, Session};
 use crate::transport::Request;
 use crate::wire::{StartAnswer, StartBody};

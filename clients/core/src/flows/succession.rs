@@ -5,7 +5,7 @@
 //! to the current vault. Without a previous vault, each method is the plain operation.
 
 use super::discovery::discover;
-use super::mover::{Mover, CLEAN_UP_MS};
+use super::mover::{CLEAN_UP_MS, Mover};
 use super::record::{self, was_used};
 use super::registration::Origin;
 use super::sealing::{self, Condition};
@@ -231,7 +231,7 @@ impl Account {
             None if is_used => {
                 return Err(ErrorKind::Superseded.error(
                     "another device has moved the account to the new vault; register again",
-                ))
+                ));
             }
             None => {
                 let result = registration::resume(mover.enter_old()).await;

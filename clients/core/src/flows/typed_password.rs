@@ -27,13 +27,12 @@ pub(super) async fn begin_call(session: &mut Session, previous: &mut Option<Sess
         date(attempt, date_s, limit);
         true
     });
-    if must_save {
-        if let Err(error) = session
+    if must_save
+        && let Err(error) = session
             .save(session.state.clone(), "The call goes on")
             .await
-        {
-            session.host.warn(&error.message);
-        }
+    {
+        session.host.warn(&error.message);
     }
 }
 

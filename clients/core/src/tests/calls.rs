@@ -1,11 +1,11 @@
 //! Whole calls: the contract with the host, and what the conformance test cannot arrange.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use super::fake_host::{answer, vector_call, FakeHost};
+use super::fake_host::{FakeHost, answer, vector_call};
 use super::vectors::{login_state, value};
 use crate::bytes::base64url;
-use crate::{from_json, Call, Input, Task};
+use crate::{Call, Input, Task, from_json};
 
 fn recover() -> Value {
     json!({"type": "recover", "password": String::from_utf8(value("password")).unwrap()})
@@ -198,10 +198,11 @@ fn a_call_without_a_usable_token_ends_and_counts_no_guess() {
             (&error["kind"], &error["charged"]),
             (&json!(kind), &json!("no"))
         );
-        assert!(host
-            .effects_of("send")
-            .iter()
-            .all(|request| request["method"] == "GET"));
+        assert!(
+            host.effects_of("send")
+                .iter()
+                .all(|request| request["method"] == "GET")
+        );
     }
 }
 
@@ -337,16 +338,18 @@ fn a_step_after_the_end_is_an_error() {
     let mut call = Call::new(from_json(br#"{"operation": {"type": "status"}}"#).unwrap());
     let input: Input =
         from_json(br#"{"now_ms": 1e300, "id": 9, "result": {"type": "done"}}"#).unwrap();
-    assert!(call
-        .step(input.clone())
-        .error
-        .unwrap()
-        .message
-        .contains("connection"));
-    assert!(call
-        .step(input)
-        .error
-        .unwrap()
-        .message
-        .contains("already over"));
+    assert!(
+        call.step(input.clone())
+            .error
+            .unwrap()
+            .message
+            .contains("connection")
+    );
+    assert!(
+        call.step(input)
+            .error
+            .unwrap()
+            .message
+            .contains("already over")
+    );
 }

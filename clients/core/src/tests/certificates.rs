@@ -1,6 +1,6 @@
 //! Which certificates are those of node 7 in seat 2.
 
-use crate::{check_certificate, CertificateCheck, ClusterId, Peer};
+use crate::{CertificateCheck, ClusterId, Peer, check_certificate};
 
 const CLUSTER: &str = "00112233-4455-6677-8899-aabbccddeeff";
 

@@ -1,8 +1,8 @@
 //! The three kinds of connection file.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
-use crate::{read_connection, Connection, ConnectionReading, ConnectionSource, ErrorKind, Result};
+use crate::{Connection, ConnectionReading, ConnectionSource, ErrorKind, Result, read_connection};
 
 const PEM: &str = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n";
 

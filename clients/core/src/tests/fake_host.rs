@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::vectors::VECTORS;
-use crate::{from_json, stretch, Call, Secret};
+use crate::{Call, Secret, from_json, stretch};
 
 /// Five nodes with the cluster id of the vectors.
 pub fn vault() -> Value {

@@ -3,7 +3,7 @@
 use std::panic::{catch_unwind, set_hook, take_hook};
 use std::sync::Mutex;
 
-use crate::{guarded, ErrorKind, Result};
+use crate::{ErrorKind, Result, guarded};
 
 static SHOWN: Mutex<Vec<String>> = Mutex::new(Vec::new());
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::vectors::VECTORS;
-use crate::passkey::{add, begin, open, read, seal, Answer, Durability, Salt};
+use crate::passkey::{Answer, Durability, Salt, add, begin, open, read, seal};
 use crate::{Bytes, ErrorKind, PasskeyReason, Result};
 
 const KEY: &[u8] = b"a backup key";

@@ -10,7 +10,7 @@ use crate::bytes::{Bytes, ClusterId};
 use crate::crypto::{self, PROOF_BOX, WRAPPED_KEY};
 use crate::password::Password;
 use crate::wire::{RegistrationBody, StartBody};
-use crate::{stretch, ErrorKind};
+use crate::{ErrorKind, stretch};
 
 pub static VECTORS: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(include_str!("../../../../docs/vectors.json")).unwrap());
@@ -58,10 +58,12 @@ fn each_password_has_its_two_forms() {
 
 #[test]
 fn a_password_has_1_to_4096_bytes() {
-    assert!(Password::new(&"\u{E4}".repeat(2048))
-        .unwrap()
-        .second(true)
-        .is_none());
+    assert!(
+        Password::new(&"\u{E4}".repeat(2048))
+            .unwrap()
+            .second(true)
+            .is_none()
+    );
     for typed in [String::new(), "a".repeat(4097)] {
         assert_eq!(
             Password::new(&typed).err().unwrap().kind,

@@ -1,10 +1,10 @@
 //! Runs calls of one account, with damaged tasks, states, answers and messages of the host.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::dice::Dice;
-use crate::requests::{ask, ask_with, vault_file, CURRENT, KEY, PASSWORD, PREVIOUS};
-use crate::vault::{text, Vault};
+use crate::requests::{CURRENT, KEY, PASSWORD, PREVIOUS, ask, ask_with, vault_file};
+use crate::vault::{Vault, text};
 
 /// A call has 30 s, and each step here takes at least 10 ms.
 const MOST_STEPS: usize = 4000;

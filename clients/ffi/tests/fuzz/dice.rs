@@ -3,7 +3,7 @@
 //! A zero byte, like the end of the string, leaves the input valid. So a string that is mostly
 //! zeros gets deep into a call before it does harm.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 pub struct Dice<'a>(pub &'a [u8]);
 

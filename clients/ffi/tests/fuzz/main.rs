@@ -24,7 +24,13 @@ fn fuzz<T>(target: fn(&[u8]) -> T, runs_per_example: u64) {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut choices = vec![0; 4000];
         let density = rng.gen_range(0.05..1.0);
-        choices.fill_with(|| if rng.gen_bool(density) { rng.gen() } else { 0 });
+        choices.fill_with(|| {
+            if rng.gen_bool(density) {
+                rng.r#gen()
+            } else {
+                0
+            }
+        });
         assert!(catch_unwind(|| target(&choices)).is_ok(), "seed {seed}");
     }
 }

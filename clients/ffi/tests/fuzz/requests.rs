@@ -1,7 +1,7 @@
 //! Damages the requests that are not part of a call: connection files, certificates, digits,
 //! encrypted files and passkeys.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use crate::dice::Dice;
 use crate::vault::text;

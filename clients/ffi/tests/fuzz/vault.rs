@@ -1,14 +1,14 @@
 //! Gives well-formed answers, for the fuzzer to damage. It checks no request.
 
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use opaque_ke::{
     CipherSuite, CredentialRequest, RegistrationRequest, Ristretto255, ServerLogin,
     ServerLoginParameters, ServerRegistration, ServerSetup, TripleDh,
 };
 use quorumvault_protocol::enc::enc;
 use rand::rngs::OsRng;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256, Sha512};
 
 const RECORD_ID: [u8; 32] = [7; 32];
