@@ -28,8 +28,7 @@ if [ "$key" != --reproduce ]; then
     say "${gate##*$'\n'}"
 fi
 
-# The compilers must not write this machine's paths into their output. RUSTFLAGS would replace the
-# options of .cargo/config.toml, whereas those of a target are added to them.
+# The compilers must not write this machine's paths into their output.
 rust() { rustc -vV | sed -n "s/^$1: //p"; }
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
 flags="--remap-path-prefix=$cargo_home=/cargo --remap-path-prefix=$top=/quorumvault"

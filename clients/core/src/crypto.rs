@@ -2,10 +2,9 @@
 //!
 //! Every identifier is computed from its inputs; a received one is never trusted.
 
-use aes_gcm::Aes256Gcm;
-use aes_gcm::aead::{AeadInOut, KeyInit};
 use hkdf::Hkdf;
 use hmac::{Hmac, Mac};
+use quorumvault_aes_gcm::{Cipher, NONCE_BYTES, TAG_BYTES};
 use quorumvault_protocol::enc::enc;
 use quorumvault_protocol::group::HASH_BYTES;
 use quorumvault_protocol::opaque_client;
@@ -19,8 +18,6 @@ use crate::error::{ErrorKind, Result};
 use crate::wire::{KSF, RegistrationBody, SUITE, StartBody};
 
 const BOX_VERSION: u8 = 1;
-const NONCE_BYTES: usize = 12;
-const TAG_BYTES: usize = 16;
 /// A wrapped key has at most 1,024 bytes.
 pub(crate) const MAX_BACKUP_KEY_BYTES: usize = 1024 - 1 - NONCE_BYTES - TAG_BYTES;
 
@@ -153,11 +150,7 @@ impl SealedBox {
         let mut text = Zeroizing::new(plaintext.to_vec());
         let tag = self
             .cipher(export_key)
-            .and_then(|cipher| {
-                cipher
-                    .encrypt_inout_detached(&nonce.into(), &aad, text.as_mut_slice().into())
-                    .ok()
-            })
+            .and_then(|cipher| cipher.encrypt(&nonce, &aad, &mut text))
             .ok_or_else(|| ErrorKind::Internal.error("a key cannot be encrypted"))?;
         Ok([&[BOX_VERSION][..], &nonce, &text, &tag].concat().into())
     }
@@ -170,16 +163,15 @@ impl SealedBox {
         let aad = enc(self.aad_label, &[registration]).ok()?;
         let mut text = ciphertext.to_vec();
         self.cipher(export_key)?
-            .decrypt_inout_detached(nonce.into(), &aad, text.as_mut_slice().into(), tag.into())
-            .ok()?;
+            .decrypt(nonce, &aad, &mut text, tag)?;
         Some(text.into())
     }
 
-    fn cipher(&self, export_key: &Hash) -> Option<Aes256Gcm> {
+    fn cipher(&self, export_key: &Hash) -> Option<Cipher> {
         let mut key = Zeroizing::new([0; 32]);
         Hkdf::<Sha512>::new(None, &export_key[..])
             .expand(&enc(self.key_label, &[]).ok()?, &mut *key)
             .ok()?;
-        Aes256Gcm::new_from_slice(&*key).ok()
+        Some(Cipher::new(&key))
     }
 }

@@ -11,8 +11,8 @@
 //! says whether it is the last, so a changed, truncated, reordered or extended file does not decrypt.
 //! Neither direction keeps more than one segment between calls.
 
-use aes_gcm::{AeadInOut, Aes256Gcm, KeyInit};
 use hkdf::Hkdf;
+use quorumvault_aes_gcm::{Cipher, TAG_BYTES};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
@@ -21,7 +21,6 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::key::Key;
 
 const SEGMENT_BYTES: usize = 1 << 20;
-const TAG_BYTES: usize = 16;
 const SALT_BYTES: usize = 32;
 const PREFIX_BYTES: usize = 7;
 /// The header begins with its own length.
@@ -83,9 +82,10 @@ impl Encryptor {
         }
         let nonce = self.segments.next_nonce(last)?;
         let cipher = &self.segments.cipher;
-        cipher
-            .encrypt_in_place(&nonce.into(), &[], &mut *self.pending)
-            .map_err(|_| ErrorKind::Internal.error("a segment could not be encrypted"))?;
+        let tag = cipher
+            .encrypt(&nonce, &[], &mut self.pending)
+            .ok_or_else(|| ErrorKind::Internal.error("a segment could not be encrypted"))?;
+        self.pending.extend_from_slice(&tag);
         output.append(&mut self.pending);
         Ok(())
     }
@@ -179,7 +179,7 @@ impl Decryptor {
 
 /// The key of one file, and the number of its next segment.
 struct Segments {
-    cipher: Aes256Gcm,
+    cipher: Cipher,
     header: [u8; HEADER_BYTES],
     number: u64,
 }
@@ -191,7 +191,7 @@ impl Segments {
             .expand(associated_data, &mut *file_key)
             .expect("the output is short");
         Self {
-            cipher: Aes256Gcm::new((&*file_key).into()),
+            cipher: Cipher::new(&file_key),
             header,
             number: 0,
         }
@@ -218,15 +218,17 @@ impl Segments {
     fn decrypt(&mut self, segment: &mut Vec<u8>, last: bool) -> Result<()> {
         let number = self.number;
         let nonce = self.next_nonce(last)?;
-        let opened = self.cipher.decrypt_in_place(&nonce.into(), &[], segment);
+        let parts = segment.split_last_chunk_mut();
+        let opened = parts.and_then(|(text, tag)| self.cipher.decrypt(&nonce, &[], text, tag));
+        segment.truncate(segment.len().saturating_sub(TAG_BYTES));
         match (number, opened) {
-            (0, Ok(())) => Ok(()),
-            (0, Err(_)) => Err(damaged(
+            (0, Some(())) => Ok(()),
+            (0, None) => Err(damaged(
                 "the file does not decrypt: it was changed or truncated, or it was encrypted with \
                  another key or other associated data",
             )),
             // Only an empty file has an empty segment.
-            (_, Ok(())) if !segment.is_empty() => Ok(()),
+            (_, Some(())) if !segment.is_empty() => Ok(()),
             _ => Err(damaged(&format!(
                 "the file was changed or truncated after its first {number} MiB: get it again"
             ))),

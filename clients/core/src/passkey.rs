@@ -10,8 +10,8 @@
 //! The checksum tells a damaged blob from a passkey that gives another output. Version 1 has none.
 //! The host talks to the authenticator, and this module decides whether to rely on its answers.
 
-use aes_gcm::{AeadInOut, Aes256Gcm, KeyInit};
 use hkdf::Hkdf;
+use quorumvault_aes_gcm::{Cipher, NONCE_BYTES, TAG_BYTES};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -24,8 +24,6 @@ use crate::error::{Error, ErrorKind, PasskeyReason, Result};
 const VERSION: u8 = 2;
 const VERSION_WITHOUT_CHECKSUM: u8 = 1;
 const INFO: &[u8] = b"quorumvault/v1/passkey";
-const NONCE_BYTES: usize = 12;
-const TAG_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 8;
 const PRF_BYTES: usize = 32;
 /// The limit of Web Authentication.
@@ -150,15 +148,13 @@ pub fn read(blob: &[u8]) -> Result<Login> {
 pub fn open(blob: &[u8], prf_output: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
     let parts = Parts::of(blob)?;
     let mut key = Zeroizing::new(parts.ciphertext.to_vec());
-    let (nonce, tag) = (parts.nonce.into(), parts.tag.into());
-    let text = key.as_mut_slice().into();
-    match cipher(prf_output)?.decrypt_inout_detached(nonce, parts.header, text, tag) {
-        Ok(()) => Ok(key),
-        Err(_) if blob[0] == VERSION => Err(PasskeyReason::OtherOutput.error(
+    match cipher(prf_output)?.decrypt(parts.nonce, parts.header, &mut key, parts.tag) {
+        Some(()) => Ok(key),
+        None if blob[0] == VERSION => Err(PasskeyReason::OtherOutput.error(
             "the blob is intact, but the passkey gives another output here than when it was \
              added; try it on the device that holds it, update that device",
         )),
-        Err(_) => Err(PasskeyReason::Damaged.error(
+        None => Err(PasskeyReason::Damaged.error(
             "the passkey does not open this blob, which is damaged or was made with another \
              output; try the passkey on the device that holds it",
         )),
@@ -179,8 +175,8 @@ pub(crate) fn seal(
     let header = [&[VERSION][..], salt, &nonce, &length, credential_id].concat();
     let mut text = Zeroizing::new(backup_key.to_vec());
     let tag = cipher(prf_output)?
-        .encrypt_inout_detached(&nonce.into(), &header, text.as_mut_slice().into())
-        .map_err(|_| ErrorKind::Internal.error("a key cannot be encrypted"))?;
+        .encrypt(&nonce, &header, &mut text)
+        .ok_or_else(|| ErrorKind::Internal.error("a key cannot be encrypted"))?;
     let mut blob = [&header[..], &text, &tag].concat();
     blob.extend_from_slice(&Sha256::digest(&blob)[..CHECKSUM_BYTES]);
     Ok(blob)
@@ -234,13 +230,13 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn cipher(prf_output: &[u8]) -> Result<Aes256Gcm> {
+fn cipher(prf_output: &[u8]) -> Result<Cipher> {
     check_output(prf_output)?;
     let mut key = Zeroizing::new([0; 32]);
     Hkdf::<Sha256>::new(None, prf_output)
         .expand(INFO, &mut *key)
         .map_err(|_| ErrorKind::Internal.error("a key cannot be derived"))?;
-    Ok(Aes256Gcm::new((&*key).into()))
+    Ok(Cipher::new(&key))
 }
 
 /// HKDF would accept even an empty output, and then anybody could open the blob.

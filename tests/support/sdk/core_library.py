@@ -11,7 +11,12 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 LIBRARY = ROOT / "target/clients/libquorumvault.so"
-SOURCES = ("clients/core/src", "clients/ffi/src", "quorumvault_engines/protocol/src")
+SOURCES = (
+    "clients/core/src",
+    "clients/core/aes_gcm",
+    "clients/ffi/src",
+    "quorumvault_engines/protocol/src",
+)
 
 
 class CoreError(Exception):
