@@ -48,13 +48,14 @@ END
         mv "$folder/new" "$folder/bin"
 }
 
+is_new_enough "$(version_of cargo)" && exit 0
+rm -rf "$folder" # An old private Rust would hide that of the system.
 found=$(version_of cargo)
 is_new_enough "$found" && exit 0
 say "Rust $wanted or newer is needed, and this system has ${found:-none}."
 for installer in micromamba apt-get; do
     has $installer || continue
     say "  installing a private Rust in $folder with $installer"
-    rm -rf "$folder"
     log=$("with_$(echo $installer | tr - _)" 2>&1 && publish 2>&1) && exit 0
     say "  $installer gave no usable Rust. $(printf '%s\n' "$log" | tail -n 3)"
     rm -rf "$folder"

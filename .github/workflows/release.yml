@@ -26,6 +26,7 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v5
+      - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
       - run: make client-source && mv dist/quorumvault_client-*.tar.gz client.tar.gz
       - uses: actions/upload-artifact@v6
         with:
@@ -43,6 +44,7 @@ jobs:
       - uses: actions/download-artifact@v7
         with:
           name: source
+      - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
       - uses: pypa/cibuildwheel@v4.4.0
         with:
           package-dir: client.tar.gz

@@ -30,7 +30,11 @@ mmdebstrap failed: read the lines above"
 }
 
 make_rust() {
-    toolchain=${RUST_SYSROOT:-$(rustc --print sysroot)} || fail "a stand-in for $name needs Rust 1.100 or newer on this machine (https://rustup.rs)"
+    wanted=$(echo "$name" | sed 's/^rust://; s/-.*//')
+    toolchain=${RUST_SYSROOT:-$(rustc --print sysroot)} || true
+    found=$("$toolchain/bin/rustc" --version | cut -d' ' -f2)
+    printf '%s\n' "$wanted" "$found" | sort -C -V ||
+        fail "a stand-in for $name needs Rust $wanted or newer on this machine (https://rustup.rs)"
     make_debian --include=gcc,libc6-dev,ca-certificates "${name##*-}"
     (cd "$toolchain" && tar -rf "$work/root.tar" --owner=0 --group=0 --transform 's,^,./usr/local/,S' bin/cargo bin/rustc lib/*)
 }

@@ -72,6 +72,27 @@ def test_a_rust_that_is_too_old_and_cannot_be_replaced_is_refused(tmp_path, rust
     assert not (tmp_path / "rust").exists()
 
 
+def test_an_old_private_rust_gives_way_to_a_new_one_of_the_system(tmp_path):
+    private = tmp_path / "rust/bin"
+    private.mkdir(parents=True)
+    for installer in ("micromamba", "apt-get"):
+        (tmp_path / installer).symlink_to("/bin/false")
+    script = f'PATH="{private}:$PATH" "{ROOT}/deploy/rust.sh" "{tmp_path}"'
+    beside(private, "cargo", "cargo 1.93.1", "true")
+    assert beside(tmp_path, "cargo", "cargo 1.100.1", "sh", "-c", script).returncode == 0
+    assert not private.exists()
+
+
+def test_no_base_image_is_made_from_a_rust_that_is_older_than_its_name(tmp_path):
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "docker").symlink_to("/bin/false")
+    (tmp_path / "mmdebstrap").symlink_to("/bin/false")
+    beside(tmp_path / "bin", "rustc", "rustc 1.99.0", "true")
+    done = beside(tmp_path, "rustc", tmp_path, ROOT / "deploy/image/base.sh", "rust:1.100-slim-x")
+    assert done.returncode == 1
+    assert "needs Rust 1.100 or newer" in done.stderr
+
+
 @pytest.mark.platform
 @pytest.mark.parametrize("broken", ["micromamba", "apt-get"])
 def test_either_installer_gives_a_private_rust_that_compiles_and_lints(tmp_path, broken):
