@@ -42,12 +42,13 @@ def open_sftp(
             OSError or an exception of paramiko.
 
     """
-    url = infer_storage_options(location.address)
+    url, parts = infer_storage_options(location.address), urlsplit(location.address)
     if url["host"].startswith("["):  # fsspec cuts an IPv6 address at its last colon
-        url["host"] = urlsplit(location.address).hostname
-    if "username" in url:
-        url["username"] = unquote(url["username"])
-    login = {name: url[name] for name in ("username", "password", "port") if name in url} | options
+        url["host"] = parts.hostname
+    # Some versions of fsspec percent-decode the user and the password, and others do not.
+    url |= {"username": unquote(parts.username or ""), "password": parts.password}
+    login = {name: url[name] for name in ("username", "password", "port") if url.get(name)}
+    login |= options
     login["key_filename"] = _key_files(location, login)
     names, port = f"{url['host']}{login.get('username')}", str(login.get("port") or 22)
     if not names.isprintable() or not port.isdecimal() or int(port) > 0xFFFF:
