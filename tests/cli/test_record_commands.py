@@ -141,8 +141,9 @@ def test_no_connection_exits_with_3(shell):
 
 
 def test_no_quorum_exits_with_5_and_says_that_nothing_was_counted(shell):
+    # Without this wait, a last try could be under way at the deadline, and might have counted.
     shell.served.vault.interfere = lambda call, answer: (
-        problem(503, "no-quorum") if call.path == "/v1/attempts" else answer()
+        problem(503, "no-quorum", retry_after=60) if call.path == "/v1/attempts" else answer()
     )
     result = shell.run("recover", "--timeout", "10")
     assert result.exception.exit_code == Exit.NO_QUORUM
