@@ -11,7 +11,7 @@ import pytest
 
 from quorumvault._constants import VERSION
 from quorumvault_admin.site.host import SOFTHSM
-from tests.support.deploy.builds import ENVIRONMENT, released_modules, released_package
+from tests.support.deploy.builds import ENVIRONMENT, released_commands, released_package
 from tests.support.deploy.compose_stack import READY_S, SEATS
 from tests.support.deploy.coordinator import record_command
 from tests.support.docs.pages import ROOT, blocks
@@ -134,7 +134,7 @@ def test_machines_of_the_last_release_are_upgraded_and_keep_their_key(prod):
         said = run(prod, f"on {number} sudo quorumvault-local metrics build_info")
         return re.search(r'version="([\d.]+)', said)[1]
 
-    released = f"export PYTHONPATH={released_modules()}"
+    released = f"export PATH={released_commands()}:$PATH"
     assert LATEST in run(prod, REHEARSE, released, "quorumvault --version").splitlines()[-1]
     run(prod, released, *installation(released_package()))
     wait_until_healthy()

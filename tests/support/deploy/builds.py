@@ -110,10 +110,19 @@ def released_package() -> Path:
     return package
 
 
-def released_modules() -> Path:
-    """The PYTHONPATH with which the command `quorumvault` runs the code of the last release."""
-    (found,) = released_package().parent.glob("package-cache/*/root/opt/*/*/lib/*/site-packages")
-    return found
+def released_commands() -> Path:
+    """A folder for the PATH, whose command `quorumvault` is that of the last release's package."""
+    dist = released_package().parent
+    (script,) = dist.glob("package-cache/*/root/opt/*/*/bin/quorumvault")
+    (modules,) = script.parent.parent.glob("lib/*/site-packages")
+    command = dist / "commands/quorumvault"
+    with claim("build of a release"):
+        if not command.exists():
+            command.parent.mkdir(exist_ok=True)
+            run = f'PYTHONPATH="{modules}" exec "{sys.executable}" "{script}" "$@"'
+            command.write_text(f"#!/bin/sh\n{run}\n")
+            command.chmod(0o755)
+    return command.parent
 
 
 def released_image(release: str = LATEST) -> str:

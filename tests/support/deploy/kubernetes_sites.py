@@ -47,11 +47,11 @@ class Sites:
 
     def use_this_tree(self) -> None:
         """Take the image, the chart and the command `quorumvault` from this tree."""
-        self.image, self._clone, self._modules = IMAGE, ROOT, ""
+        self.image, self._clone, self._commands = IMAGE, ROOT, ROOT / ".venv/bin"
 
     def use_last_release(self) -> None:
         self.image, self._clone = builds.released_image(), builds.released_checkout(LATEST)
-        self._modules = builds.released_modules()
+        self._commands = builds.released_commands()
 
     def folder(self, number: int) -> Path:
         """Return an operator's folder. The services are run from the coordinator's folder."""
@@ -61,7 +61,7 @@ class Sites:
         """Run an operator's commands without a terminal, and return their output."""
         settings = f"""cd {self.folder(number)}
             export KUBECONFIG=$PWD/kubeconfig QUORUMVAULT_CONNECTION=vault/operator/connection.json
-            export PYTHONPATH={self._modules}
+            export PATH={self._commands}:$PATH
             CLONE={self._clone} N={number} ID={self.ids.get(number)}
             POD=vault-node-$ID-0
             """
