@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
     from chaos.driver import CommandedDriver
     from chaos.load import Load
+    from chaos.trails import TrailScope
     from node.monitoring.verdict import Overview
     from quorumvault._load_report import LoadReport
 
@@ -38,7 +39,7 @@ class Commands:
     def __init__(self, driver: CommandedDriver, *, is_ours: bool = True) -> None:
         self.driver = driver
         self._is_ours = is_ours
-        self._audit_after: dict[int, int] = {}
+        self._trail_scope: TrailScope | None = None
         self._load: Load | None = None
 
     @property
@@ -48,9 +49,10 @@ class Commands:
 
     async def ignore_earlier_audit_lines(self) -> None:
         """Let loads judge only the lines that the nodes write from now on."""
-        from chaos.trails import ends_of_trails  # noqa: PLC0415 - slow to import
+        from chaos.trails import TrailScope  # noqa: PLC0415 - slow to import
 
-        self._audit_after = await asyncio.to_thread(ends_of_trails, self.driver.connection_file)
+        file = self.driver.connection_file
+        self._trail_scope = await asyncio.to_thread(TrailScope.from_now, file)
 
     async def inject(self, words: Sequence[str]) -> str:
         """Inject the faults that these words name, and describe their effects."""
@@ -127,7 +129,7 @@ class Commands:
 
         if self._load is not None:
             raise InputError("a load is running already, and a vault takes one at a time")
-        self._load = Load(self.driver, self._audit_after)
+        self._load = Load(self.driver, self._trail_scope)
         try:
             report = await self._load.go(block)
         finally:

@@ -17,11 +17,12 @@ from chaos.page.document import Section
 from chaos.report import as_text
 from chaos.run import LEAST_LIMIT, Run, RunPlan
 from chaos.timeline import MS, duration
+from chaos.trails import TrailScope
 from quorumvault._load_report import FaultReport, LoadReport
 from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from chaos.active_faults import Injected
     from chaos.driver import CommandedDriver
@@ -44,10 +45,10 @@ class Load:
 
     Args:
         driver: a started driver.
-        audit_after: for each node, the last line of its audit trail that is not judged.
+        trail_scope: the lines of the audit trails that are judged, by default all.
     """
 
-    def __init__(self, driver: CommandedDriver, audit_after: Mapping[int, int]) -> None:
+    def __init__(self, driver: CommandedDriver, trail_scope: TrailScope | None) -> None:
         file, seed = driver.cluster_file, secrets.randbits(31)
         if file.limit < LEAST_LIMIT:
             raise InputError(f"a load needs a vault with a limit of at least {LEAST_LIMIT} guesses")
@@ -63,7 +64,7 @@ class Load:
             grace_s=file.grace_s,
             account_prefix=f"load-{seed}-",
             least_operations=LEAST_OPERATIONS,
-            audit_after=audit_after,
+            trail_scope=trail_scope or TrailScope(),
             waits_for_locks=file.grace_s <= LONGEST_GRACE_S,
         )
         self.run = Run(driver, plan)

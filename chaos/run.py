@@ -30,11 +30,11 @@ from chaos.faults import MAX_UNAVAILABLE, DiskSlow, HsmSlow, LinkSlow, kind
 from chaos.plan import made_unavailable
 from chaos.report import Done, RunReport
 from chaos.timeline import MIN_OUTAGE_MS, MS, Timeline, timeline_of
-from chaos.trails import Trails
+from chaos.trails import Trails, TrailScope
 from quorumvault import VaultError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
+    from collections.abc import Awaitable, Callable
 
     from chaos.driver import Death, Driver
     from chaos.faults import Fault, Planned, Schedule
@@ -80,8 +80,7 @@ class RunPlan:
     """Not empty if others use the vault too. The shares for their accounts are only counted."""
     least_operations: int = 0
     """The run goes on until each phone has done this many."""
-    audit_after: Mapping[int, int] = field(default_factory=dict)
-    """For each node, the last line of its audit trail that is not judged."""
+    trail_scope: TrailScope = field(default_factory=TrailScope)
     waits_for_locks: bool = True
     """Whether a phone that has no guesses left waits until the grace ends."""
 
@@ -126,7 +125,7 @@ class Run:
         self.testimony = witness.Testimony({}, (), {})
         """The shares that nodes gave, after the run."""
         self._has_witness = False
-        self.trails = Trails(driver.connection_file, plan.audit_after)
+        self.trails = Trails(driver.connection_file, plan.trail_scope)
         self.users = Users(driver.connection_file, plan.demand, plan.seconds)
         self.crowd = Crowd(
             driver.connection_file,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from quorumvault_admin.audit.reader import Reader
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
+    from cryptography import x509
+
     from node.audit.lines import Line
 
 FOLLOW_S: Final = 30.0
@@ -26,18 +29,35 @@ COMPLETE_S: Final = 60.0
 POLL_S: Final = 2.0
 
 
-def ends_of_trails(connection: Path) -> dict[int, int]:
-    """The number of the newest line of each node; raises AdminError. Blocks."""
-    client = AdminClient.from_connection(connection)
-    return {node: checkpoint(client, node) for node in client.nodes}
+@dataclass
+class TrailScope:
+    """Which lines of a vault's trails are judged, and who may have signed them."""
+
+    after: Mapping[int, int] = field(default_factory=dict)
+    """For each node, the last line that is not judged."""
+    authorities: set[x509.Certificate] = field(default_factory=set)
+    """All that the connection file has trusted since then, because a rotation removes some."""
+
+    @classmethod
+    def from_now(cls, connection: Path) -> TrailScope:
+        """Leave out the lines that exist; raises AdminError. Blocks."""
+        client = AdminClient.from_connection(connection)
+        scope = cls({node: checkpoint(client, node) for node in client.nodes})
+        scope.note_authorities(connection)
+        return scope
+
+    def note_authorities(self, connection: Path) -> None:
+        """Add those that the connection file trusts now."""
+        self.authorities.update(Reader([], connection, None, lambda _: None).authorities([]))
 
 
 class Trails:
-    """The trails of one vault, without the lines up to the number that `after` has for a node."""
+    """The trails of one vault, within a scope."""
 
-    def __init__(self, connection: Path, after: Mapping[int, int] | None = None) -> None:
+    def __init__(self, connection: Path, scope: TrailScope) -> None:
         self._connection = connection
-        self._after = after or {}
+        self._scope = scope
+        self._after = scope.after
         self._read = dict(self._after)
         self.earlier: list[Line] = []
         """Lines that were read during the run; a node that is replaced loses its trail."""
@@ -59,6 +79,7 @@ class Trails:
     async def follow(self) -> None:
         """Read new lines until cancelled."""
         while True:
+            self._scope.note_authorities(self._connection)
             await asyncio.sleep(FOLLOW_S)
             await asyncio.to_thread(self._read_new, AdminClient.from_connection(self._connection))
 
@@ -73,8 +94,8 @@ class Trails:
         """Export the trails once they reach these log indices; return what is wrong. Blocks."""
         deadline = time.monotonic() + COMPLETE_S
         while True:
-            authorities = Reader([], self._connection, None, report=lambda _: None).authorities([])
-            verifier = Verifier(authorities)
+            self._scope.note_authorities(self._connection)
+            verifier = Verifier([*self._scope.authorities])
             late = self._export()
             for data in self.exported:
                 verifier.add("export", data)
