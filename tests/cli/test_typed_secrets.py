@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import unicodedata
 from pathlib import Path
 
@@ -39,7 +40,8 @@ def asking(question):
 
 def answer_on(screen):
     assert screen.end() == 0
-    return json.loads(screen.screen.rpartition("answer ")[2])
+    # "answer" is also a recovery word, but there it is never followed by the start of JSON.
+    return json.loads(re.split(r'answer (?=["\[])', screen.screen)[-1])
 
 
 @pytest.mark.parametrize("question", ["hidden", "visible"])
