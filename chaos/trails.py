@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from quorumvault_admin.audit.reader import Reader
 from quorumvault_admin.audit.sources import checkpoint, parsed, read_node, read_page
 from quorumvault_admin.audit.verify import Verifier
 from quorumvault_admin.client import AdminClient
@@ -42,13 +41,8 @@ class TrailScope:
     def from_now(cls, connection: Path) -> TrailScope:
         """Leave out the lines that exist; raises AdminError. Blocks."""
         client = AdminClient.from_connection(connection)
-        scope = cls({node: checkpoint(client, node) for node in client.nodes})
-        scope.note_authorities(connection)
-        return scope
-
-    def note_authorities(self, connection: Path) -> None:
-        """Add those that the connection file trusts now."""
-        self.authorities.update(Reader([], connection, None, lambda _: None).authorities([]))
+        after = {node: checkpoint(client, node) for node in client.nodes}
+        return cls(after, set(client.authorities))
 
 
 class Trails:
@@ -57,8 +51,7 @@ class Trails:
     def __init__(self, connection: Path, scope: TrailScope) -> None:
         self._connection = connection
         self._scope = scope
-        self._after = scope.after
-        self._read = dict(self._after)
+        self._read = dict(scope.after)
         self.earlier: list[Line] = []
         """Lines that were read during the run; a node that is replaced loses its trail."""
         self.exported: list[bytes] = []
@@ -78,12 +71,19 @@ class Trails:
 
     async def follow(self) -> None:
         """Read new lines until cancelled."""
+        await asyncio.to_thread(self._connect)
         while True:
-            self._scope.note_authorities(self._connection)
             await asyncio.sleep(FOLLOW_S)
-            await asyncio.to_thread(self._read_new, AdminClient.from_connection(self._connection))
+            await asyncio.to_thread(self._read_new)
 
-    def _read_new(self, client: AdminClient) -> None:
+    def _connect(self) -> AdminClient:
+        """Read the connection file again, and note the authorities that it trusts now."""
+        client = AdminClient.from_connection(self._connection)
+        self._scope.authorities.update(client.authorities)
+        return client
+
+    def _read_new(self) -> None:
+        client = self._connect()
         for node in client.nodes:
             with suppress(AdminError):
                 while lines := parsed(read_page(client, node, self._read.get(node, 0))):
@@ -94,13 +94,12 @@ class Trails:
         """Export the trails once they reach these log indices; return what is wrong. Blocks."""
         deadline = time.monotonic() + COMPLETE_S
         while True:
-            self._scope.note_authorities(self._connection)
-            verifier = Verifier([*self._scope.authorities])
             late = self._export()
+            verifier = Verifier([*self._scope.authorities])
             for data in self.exported:
                 verifier.add("export", data)
             for chain in verifier.chains.values():  # The lines that were left out are not missing.
-                chain.pruned = max(chain.pruned, self._after.get(chain.first.node, 0))
+                chain.pruned = max(chain.pruned, self._scope.after.get(chain.first.node, 0))
             late += [
                 f"{chain.name} has the events of shard {shard} only up to entry {index}"
                 for chain in verifier.chains.values()
@@ -114,11 +113,11 @@ class Trails:
 
     def _export(self) -> list[str]:
         """Read each trail up to a new checkpoint; returns the errors of the nodes."""
-        client, errors = AdminClient.from_connection(self._connection), []
+        client, errors = self._connect(), []
         self.exported = []
         for node in client.nodes:
             try:
-                self.exported += read_node(client, node, self._after.get(node, 0))
+                self.exported += read_node(client, node, self._scope.after.get(node, 0))
             except AdminError as error:
                 errors.append(str(error))
         return errors

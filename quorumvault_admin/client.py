@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from uuid import UUID
 
 import msgspec
+from cryptography import x509
 from msgspec import Struct, field
 
 from node.monitoring.judge import judge
@@ -233,6 +234,12 @@ class AdminClient:
             for each in entries
         )
         return cls(str(directory), nodes, context, certificate=operator / "cert.pem")
+
+    @property
+    def authorities(self) -> list[x509.Certificate]:
+        """The CA certificates that this client trusts."""
+        trusted = self.context.get_ca_certs(binary_form=True)
+        return [x509.load_der_x509_certificate(each) for each in trusted]
 
     def label(self, node: int) -> str:
         """The node's name in messages, such as `node 3 (paris)`."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from cryptography import x509
-
 from node.audit.lines import parse_line
 from quorumvault_admin.audit import sources
 from quorumvault_admin.audit.verify import Chain, Finding, Verifier
@@ -17,6 +15,8 @@ from quorumvault_engines.inputs.keys import read_certificates
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
+
+    from cryptography import x509
 
     from node.audit.lines import Line
 
@@ -51,8 +51,7 @@ class Reader:
         """Return the CA certificates in `files`, and those that the connection file trusts."""
         found = [each for path in files for each in read_certificates(path, "--ca")]
         if self._client is not None:
-            trusted = self._client.context.get_ca_certs(binary_form=True)
-            found += map(x509.load_der_x509_certificate, trusted)
+            found += self._client.authorities
         if not found:
             raise InvalidInputError("give --ca or --connection, to check the signatures")
         return found

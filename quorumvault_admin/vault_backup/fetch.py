@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
 import msgspec
-from cryptography import x509
 from msgspec.structs import replace
 
 from cluster.vault_backup.comparison import Relation
@@ -421,8 +420,7 @@ class BackupFetcher:
 
     def _check(self, document: Document[S], document_id: str) -> None:
         self.repository.check_place(document.summary, document_id)
-        trusted = self.client.context.get_ca_certs(binary_form=True)
-        if not document.issued_by(map(x509.load_der_x509_certificate, trusted)):
+        if not document.issued_by(self.client.authorities):
             raise BackupDamagedError(f"{document_id} is signed under an unknown authority")
 
     def _failure(self, node: int, error: Exception) -> AdminError:
