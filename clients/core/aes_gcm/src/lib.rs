@@ -1,7 +1,7 @@
 //! AES-256-GCM behind functions that are not generic.
 //!
 //! Generic code gets the optimisation of the crate that uses it, and the core is optimised for size.
-//! In a crate of its own, the cipher is several times as fast.
+//! In a crate of its own, the cipher is about twice as fast.
 
 #![forbid(unsafe_code)]
 
