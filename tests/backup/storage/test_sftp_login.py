@@ -239,6 +239,15 @@ def test_a_password_in_the_url_is_sent_as_it_is_written_and_a_refusal_says_so(us
     assert "cobalt" not in str(refused.value)
 
 
+@pytest.mark.parametrize(("written", "meant"), [("anna%40home", "anna@home"), ("a%2540", "a%40")])
+def test_the_user_in_the_url_is_percent_decoded_once(user, written, meant):
+    user.prepare("add user")
+    server = Asking("Password:")
+    with server.port(user) as port, pytest.raises(StorageDenied):
+        Storage(f"sftp://{written}:cobalt@127.0.0.1:{port}/x")
+    assert server.users == {meant}
+
+
 def test_an_unlocked_key_is_not_left_in_the_agent(user):
     user.prepare("take user id_rsa; lock id_rsa; set_ 'AddKeysToAgent yes'")
     user.connect(passphrase=SECRET)

@@ -144,7 +144,7 @@ class Asking(paramiko.ServerInterface):
     """An SSH server that demands a key and then prompts for answers, as sshd does through PAM."""
 
     def __init__(self, *prompts):
-        self.all_prompts, self.answers = prompts, []
+        self.all_prompts, self.answers, self.users = prompts, [], set()
         self.at_a_prompt = lambda: None
 
     @contextlib.contextmanager
@@ -162,7 +162,8 @@ class Asking(paramiko.ServerInterface):
     def get_allowed_auths(self, _user):
         return self.method
 
-    def check_auth_publickey(self, _user, _key):
+    def check_auth_publickey(self, user, _key):
+        self.users.add(user)
         self.method = "keyboard-interactive"
         return paramiko.AUTH_PARTIALLY_SUCCESSFUL
 
