@@ -7,7 +7,12 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from typing import Final, NamedTuple
 
-_CLOCK: Final = re.compile(r"\d{4}-?(?:\d\d-?\d\d|W\d\d-?\d?)(.)(\d\d)?:?(\d\d)?:?(\d\d)?")
+_TIME: Final = re.compile(
+    r"\d{4}-?(?:\d\d-?\d\d|W\d\d-?\d?)(?P<separator>.)"
+    r"\d\d(?!-\d\d$)(?::?(?P<minutes>\d\d)(?::?(?P<seconds>\d\d)(?:[.,]\d+)?)?)?"
+    r"(?: ?(?:Z|[+-][\d:]+))?"
+)
+"""Python accepts more. It reads `18.30` as 0.3 s after 18:00, and `18-15` as 18:00 in a zone."""
 
 
 class TypedTime(NamedTuple):
@@ -31,8 +36,9 @@ def parse_time(text: str) -> TypedTime:
         day = date.fromisoformat(text.removesuffix("Z"))
         zone = UTC if text.endswith("Z") else None
         return TypedTime(datetime.combine(day, time(), zone), timedelta(days=1))
-    start, clock = datetime.fromisoformat(text), _CLOCK.match(text)
+    start, typed = datetime.fromisoformat(text), _TIME.fullmatch(text)
     # Python would read the zone of `2026-12-24+01:00` as one o'clock.
-    if clock is None or (clock[1] in "+-" and start.tzinfo is None):
-        raise ValueError("a zone needs a time of day")
-    return TypedTime(start, timedelta(seconds=1 if clock[4] else 60 if clock[3] else 3600))
+    if typed is None or (typed["separator"] in "+-" and start.tzinfo is None):
+        raise ValueError("the time could be misread")
+    length_s = 1 if typed["seconds"] else 60 if typed["minutes"] else 3600
+    return TypedTime(start, timedelta(seconds=length_s))

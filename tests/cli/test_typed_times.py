@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import string
 import time
+from contextlib import suppress
 from datetime import UTC, datetime
 
 import pytest
@@ -14,6 +16,7 @@ from quorumvault_cli import audit, vault_restore
 from quorumvault_cli.backup.options import select
 from quorumvault_cli.cluster.status_table import short_duration
 from quorumvault_cli.exits import Failure
+from quorumvault_engines.inputs.times import parse_time
 from quorumvault_engines.text import duration, period
 
 OPTIONS = {
@@ -46,6 +49,10 @@ def two_hours_east():
         ("2026-12-24-18:30:05Z", ("18:30:05",) * 3),
         ("2026-12-24T19:30:05+0100", ("18:30:05",) * 3),
         ("2026-12-24 13:30-05:00", ("18:30:00", "18:30:00", "18:30:59")),
+        ("2026-12-24 19:30:05 +0100", ("18:30:05",) * 3),
+        ("2026-12-24 13:30-05", ("18:30:00", "18:30:00", "18:30:59")),
+        ("2026-12-24T13-05:00", ("18:00:00", "18:00:00", "18:59:59")),
+        ("2026-12-24T19+01", ("18:00:00", "18:00:00", "18:59:59")),
         ("2026-12-24T18Z", ("18:00:00", "18:00:00", "18:59:59")),
         ("2026-12-24 18:30:05", (REFUSED, REFUSED, "16:30:05")),
         ("2026-12-24 18:30", (REFUSED, REFUSED, "16:30:59")),
@@ -64,6 +71,21 @@ def test_each_option_has_its_own_rule_only_for_what_is_missing(text, in_utc):
                 read(text)
         else:
             assert f"{read(text).astimezone(UTC):%F %T}" == f"2026-12-24 {wanted}", option
+
+
+@pytest.mark.parametrize("zone", ["", "Z", "+00:00"])
+@pytest.mark.parametrize(
+    ("form", "second"), [("18{0}15", 0), ("18{0}15{0}05", 5), ("18:15{0}05", 5)]
+)
+def test_a_time_with_another_separator_is_refused_or_read_as_it_was_meant(form, second, zone):
+    meant = datetime(2026, 12, 24, 18, 15, second, tzinfo=UTC)
+    for separator in ("", " ", *string.punctuation, *string.ascii_letters):
+        text = f"2026-12-24 {form.format(separator)}{zone}"
+        if separator == "+" or text.endswith(":15-05"):  # These are zones.
+            continue
+        with suppress(ValueError):
+            start = parse_time(text).start
+            assert start.replace(tzinfo=start.tzinfo or UTC) == meant, text
 
 
 def test_digits_alone_are_the_number_of_a_backup():
