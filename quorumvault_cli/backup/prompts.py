@@ -7,10 +7,11 @@ that is missing.
 
 from __future__ import annotations
 
+import codecs
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import typer
 
@@ -43,8 +44,6 @@ FEW_GUESSES: Final = 3
 """When only this many guesses remain, each one needs a confirmation."""
 STRENGTH_STYLES: Final = ("red", "red", "yellow", "green", "green")
 DIGITS_OPTION: Final = "--digits-file"
-_NOT_TEXT: Final = {0xDC00 + byte: " " if byte < 0xC0 else "x" for byte in range(0x80, 0x100)}
-"""A byte that is not text is never a digit. In old code pages it separates, or is in a label."""
 CLEAR_SCREEN: Final = "\x1b[H\x1b[2J\x1b[3J"
 
 
@@ -204,9 +203,19 @@ def _write_digits(file: Path, shown: str, option: str) -> str:
     return text
 
 
+def _as_no_digit(error: UnicodeError) -> tuple[str, int]:
+    """A byte that is not text is never a digit. In old code pages it separates, or is a letter."""
+    found = cast("UnicodeDecodeError", error)
+    data = found.object[found.start : found.end]
+    return "".join(" " if byte < 0xC0 else "x" for byte in data), found.end
+
+
+codecs.register_error("no-digit", _as_no_digit)
+
+
 def _digits_of(source: str, option: str = DIGITS_OPTION) -> str:
     data = read_bytes(source_path(source), option, secret=True)
-    return decode_text(data, option, "surrogateescape", zeros=True).translate(_NOT_TEXT)
+    return decode_text(data, option, "no-digit", zeros=True)
 
 
 def check_digits_file(

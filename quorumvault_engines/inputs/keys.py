@@ -6,25 +6,27 @@ A file may have several certificates. An operator's certificate and key must be 
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
 from quorumvault_engines.inputs import InputError
-from quorumvault_engines.inputs.files import MARK, decode_text, place, read_bytes
+from quorumvault_engines.inputs.files import place, read_bytes
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes, PublicKeyTypes
 
+_NOT_IN_PEM: Final = bytes([0, *range(0x80, 0x100)])
+
 
 def read_private_key(path: Path, what: str) -> PrivateKeyTypes:
     """A private key without a passphrase."""
     raw = read_bytes(path, what, secret=True)
-    data = _plain(raw, what)
+    data = _plain(raw)
     for load, form in (
         (serialization.load_pem_private_key, data),
         (serialization.load_der_private_key, raw),
@@ -53,7 +55,7 @@ def private_pem(key: PrivateKeyTypes) -> bytes:
 def read_public_key(path: Path, what: str) -> PublicKeyTypes:
     """A public key."""
     raw = read_bytes(path, what)
-    data = _plain(raw, what)
+    data = _plain(raw)
     for load, form in (
         (serialization.load_pem_public_key, data),
         (serialization.load_der_public_key, raw),
@@ -80,7 +82,7 @@ def read_certificates(path: Path, what: str) -> list[x509.Certificate]:
 
 def parse_certificates(data: bytes, where: str) -> list[x509.Certificate]:
     """All certificates in `data`; at least one."""
-    text = _plain(data, where)
+    text = _plain(data)
     with contextlib.suppress(ValueError, x509.InvalidVersion):
         return x509.load_pem_x509_certificates(text)
     with contextlib.suppress(ValueError, x509.InvalidVersion):
@@ -113,10 +115,10 @@ def _pem(found: list[x509.Certificate]) -> str:
     return "".join(each.public_bytes(serialization.Encoding.PEM).decode() for each in found)
 
 
-def _plain(data: bytes, what: str) -> bytes:
-    """The file as PEM wants it. A comment may have any encoding, and joined files have marks."""
-    text = decode_text(data, what, "replace", zeros=True).replace(MARK, "")
-    return "\n".join(line.strip() for line in text.strip().split("\n")).encode() + b"\n"
+def _plain(data: bytes) -> bytes:
+    """The file as PEM wants it. PEM is ASCII, so the encodings of joined files need not agree."""
+    lines = data.translate(None, _NOT_IN_PEM).strip().splitlines()
+    return b"\n".join(line.strip() for line in lines) + b"\n"
 
 
 def _wrong_kind(where: str, data: bytes, wanted: str) -> InputError:

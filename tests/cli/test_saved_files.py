@@ -159,15 +159,24 @@ def test_a_refusal_names_the_place_and_the_cause(write, read, data, says):
     ("label", "space"),
     [("", " "), ("Schlüssel\r\n", "\xa0"), ("Clé\n", "-"), ("Clé:\n", " \u2013 ")],
 )
-def test_saved_digits_open_in_any_encoding(write, encoding, label, space):
+@pytest.mark.parametrize("appended", [b"", b"\n"])
+def test_saved_digits_open_in_any_encoding(write, encoding, label, space, appended):
     text = label + digits.show_digits(SEAT_KEY).replace(" ", space)
-    assert digits.read_digits(prompts._digits_of(str(write(text.encode(encoding))))) == SEAT_KEY
+    path = write(text.encode(encoding) + appended)
+    assert digits.read_digits(prompts._digits_of(str(path))) == SEAT_KEY
 
 
 @pytest.mark.parametrize("between", [b"", b"\xef\xbb\xbf", b"# Z\xfcrich\r\n\xef\xbb\xbf"])
 def test_joined_certificates_may_have_marks_and_comments(write, cluster, between):
     pem = (cluster / "ca.pem").read_bytes()
     assert len(read_certificates(write((between + pem) * 2), "x")) == 2
+
+
+@pytest.mark.parametrize("first", SAVED.values(), ids=SAVED)
+def test_joined_certificates_may_each_have_been_saved_in_another_way(write, cluster, first):
+    pem = (cluster / "ca.pem").read_text()
+    for name, second in SAVED.items():
+        assert len(read_certificates(write(first(pem) + second(pem)), "x")) == 2, name
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
