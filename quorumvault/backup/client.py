@@ -698,8 +698,8 @@ class Backup:
 
         Raises:
             NotEnabled: backups are already off.
-            AlreadyEnabled: the vault no longer has this device's key, so this may be the last copy.
-                Nothing was changed. Only `delete_vault_key` gives that copy up.
+            AlreadyEnabled: the vault may no longer have this device's key, so this may be the last
+                copy. Nothing was changed. Only `delete_vault_key` gives that copy up.
             VaultError, StorageError, Cancelled: the call did not finish; repeat it, or call
                 `abandon`.
 

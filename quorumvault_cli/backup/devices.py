@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from quorumvault.backup.errors import NotEnabled
-from quorumvault.backup.key.lock_state import KEY_LOST
+from quorumvault.backup.key.lock_state import may_be_last_copy
 from quorumvault_cli.backup import last_run, prompts
 from quorumvault_cli.backup.errors import Refused
 from quorumvault_cli.backup.options import refuse_unused
@@ -87,13 +87,14 @@ def _ask_about_key(session: Session, *, yes: bool) -> bool:
     """Whether the user gives up the password's key, in the vault or as this device's last copy."""
     status = session.backup.status(ask_vault=True)
     session.report_lock(status.lock)
-    code = status.lock.code if status.lock and status.key_present else None
-    if code in {*KEY_LOST, "replaced"}:
+    lock = status.lock if status.key_present else None
+    is_last_copy = lock is not None and may_be_last_copy(lock, session.report_replaced)
+    if is_last_copy:
         say(LAST_COPY, style="yellow")
     if yes or not can_ask():
         return False
     say(CONSEQUENCE, style="yellow")
-    if code not in KEY_LOST:
+    if not is_last_copy:
         return confirm("Delete the key in the vault too?")
     if not confirm("Give up the key all the same?"):
         raise Failure("nothing was changed", Exit.CANCELLED)

@@ -255,7 +255,7 @@ def _explain_new_key(session: Session, *, leaked: bool) -> None:
     for each in session.backup.devices():
         say(f"  {device_text(each)}")
     say("First restore what only they have. Other devices here stop until they have the new key.")
-    say("In other disks and storages, the new key opens none of the older backups.")
+    say("In any other disk or storage, the next backup erases the older ones of all devices.")
 
 
 def _keep_old_digits(session: Session, file: Path | None) -> str | None:

@@ -103,7 +103,7 @@ def turn_off_without_a_record(home):
 
 
 def delete_the_last_copy_unasked(monkeypatch):
-    monkeypatch.setattr("quorumvault.backup.operations.disable.KEY_LOST", frozenset())
+    monkeypatch.setattr("quorumvault.backup.key.lock_state.KEY_LOST", frozenset())
 
 
 def delete_the_record_unasked(monkeypatch):

@@ -146,6 +146,15 @@ def judge(
     return "move-due" if status.move in {"due", "unfinished"} else "held"
 
 
+def may_be_last_copy(lock: KeyLock, has_successor: Callable[[], bool]) -> bool:
+    """Whether backups may be lost with this device's copy of its key.
+
+    Only a guess tells another device's new password from its new key. `has_successor` says whether
+    the storage shows a new key, which then opens or erases the backups there.
+    """
+    return lock.code in KEY_LOST or (lock.code == "replaced" and not has_successor())
+
+
 def describe_lock(answer: LastAnswer | str | None, last: LastAnswer | None) -> KeyLock:
     """Describe the result of `ask_vault`; if the vault did not answer, use its `last` answer."""
     if isinstance(answer, LastAnswer):

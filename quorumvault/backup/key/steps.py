@@ -335,10 +335,12 @@ class KeySteps:
                     ", which destroys the key in the vault",
                 )
                 raise AlreadyEnabled(message)
-            raise AlreadyEnabled(
-                "another device has changed the key or its password in the vault: recover with the"
-                " current password, then call again"
+            message = Message(
+                "another device has changed the key or its password in the vault. ",
+                Remedy("recover-new-key", "Recover the key"),
+                " with the current password, and then try again",
             )
+            raise AlreadyEnabled(message)
 
     # ------------------------------------------------------------ last steps
 

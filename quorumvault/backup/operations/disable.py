@@ -8,8 +8,8 @@ A call can be interrupted anywhere and repeated, because it keeps this order:
 4. Delete the vault's record if the user has asked for that, and last the device's key, which the
    earlier steps need.
 
-If the vault has lost the key, deleting the device's copy has the same effect as deleting the
-record. So it needs the same request.
+If the vault may have lost the key, deleting the device's copy can have the same effect as
+deleting the record. So it needs the same request.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from quorumvault.backup.errors import (
 )
 from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import Disable, folders_of
-from quorumvault.backup.key.lock_state import KEY_LOST
+from quorumvault.backup.key.lock_state import KEY_LOST, may_be_last_copy
 from quorumvault.backup.missing import note_forgotten
 from quorumvault.backup.operations.disable_plan import DisableFacts, plan_deletion
 from quorumvault.backup.removal import delete_key_folder
@@ -59,6 +59,13 @@ LAST_COPY: Final = Message(
     " To keep the backups in any storage open, first ",
     Remedy("lock-key-again", "change the password, or switch to the 64 digits"),
     ". If no password is to open any backup of this account, ",
+    Remedy("give-up-key", "ask to delete the vault's key too"),
+)
+PERHAPS_LAST_COPY: Final = Message(
+    "another device has changed the password or the key in the vault, so this may be the last copy"
+    " of this device's key; nothing was changed. ",
+    Remedy("recover-new-key", "Recover the key"),
+    " with the new password first. If no password is to open this device's backups, ",
     Remedy("give-up-key", "ask to delete the vault's key too"),
 )
 
@@ -95,8 +102,8 @@ def disable(
     )
     if not delete_vault_key and manager.stored_keys() is not None:
         lock = manager.lock_state(profile, ask=True)
-        if lock is not None and lock.code in KEY_LOST:
-            raise AlreadyEnabled(LAST_COPY)
+        if lock and may_be_last_copy(lock, lambda: parts.copies.is_replaced(profile)):
+            raise AlreadyEnabled(LAST_COPY if lock.code in KEY_LOST else PERHAPS_LAST_COPY)
     if change.cleared and manager.stored_keys() is None:  # only the last step was interrupted
         return _end(parts, change, kept=())
     try:

@@ -212,6 +212,7 @@ def _link(
     """Make `keys` the successor of this device's key. Only the user knows whether it is."""
     if is_restored:
         raise AlreadyEnabled(RESTORED_KEY)
+    storage = parts.history.open_for_writing(profile)  # An absent disk would get no link.
     if not is_agreed:
         message = Message(
             f"{OTHER_KEY}. If the vault's key is a newer one from another device, ",
@@ -219,11 +220,10 @@ def _link(
             f", so that the new one opens these backups too. Otherwise {KEEP_APART}",
         )
         raise AlreadyEnabled(message)
-    storage, leaked = parts.storage.open(), profile.moved == "leaked"
+    leaked = profile.moved == "leaked"
     link = make_link(parts.manager.key(profile), keys, leaked=leaked)
     former = follow((*profile.former, link), keys)
     # Once the profile has the link, a repeated call no longer gets here, so the storage is first.
-    # If its disk is away, the next backup there stores the link.
     if replaced_keys.in_storage(storage, former):
         replaced_keys.store_links(storage, former)
     parts.manager.link(keys, leaked=leaked)

@@ -165,20 +165,21 @@ def test_a_partial_backup_does_not_hide_a_lost_key(phone):
     assert "partial: not everything could be read" in said(phone.run("status", text=True))
 
 
-@pytest.mark.parametrize("code", LOSSES)
+@pytest.mark.parametrize("code", [*LOSSES, "replaced"])
 def test_yes_does_not_let_disable_delete_the_last_copy(phone, code):
     phone.monkeypatch.setattr(lock_state, "judge", lambda *_: code)
     exit_code, told = phone.fails("disable", "--keep-copies", "--yes")
     assert (exit_code, phone.ok("status")["mode"]) == (Exit.CONFLICT, "password")
-    assert "`quorumvault backup change-password`" in told["message"]
+    repair = "recover" if code == "replaced" else "change-password"
+    assert f"`quorumvault backup {repair}`" in told["message"]
     assert "add --delete-vault-key" in told["message"]
     phone.ok("disable", "--keep-copies", "--yes", "--delete-vault-key")
 
 
-@pytest.mark.parametrize("code", sorted({*get_args(lock_state.Answer)} - {*LOSSES}))
-def test_disable_says_when_it_may_delete_the_last_copy_and_promises_no_password(phone, code):
+@pytest.mark.parametrize("code", sorted({*get_args(lock_state.Answer)} - {*LOSSES, "replaced"}))
+def test_disable_promises_no_password_while_the_vault_has_the_key(phone, code):
     phone.monkeypatch.setattr(lock_state, "judge", lambda *_: code)
     text = said(phone.run("disable", "--keep-copies", "--yes", text=True))
     warnings, _, result = text.partition("Backups are off.")
-    assert ("may have the last copy of its key" in warnings) == (code == "replaced")
+    assert "last copy" not in warnings
     assert "The vault's key was not deleted. If no password" in result

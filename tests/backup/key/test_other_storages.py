@@ -13,6 +13,7 @@ from quorumvault.backup import (
     KeyReplaced,
     KeyUnknown,
     MistypedDigits,
+    StorageUnreachable,
     WrongKey,
 )
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser, FlowVault, whole
@@ -100,27 +101,44 @@ def test_a_killed_call_is_repeated_with_the_same_digits_and_makes_no_third_key(u
 
 @pytest.mark.slow
 @pytest.mark.parametrize("changes", [1, 2])
-@pytest.mark.parametrize("is_away", [False, True])
-def test_a_device_with_a_storage_of_its_own_links_the_keys_only_on_request(user, changes, is_away):
+def test_a_device_with_a_storage_of_its_own_links_the_keys_only_on_request(user, changes):
     for _ in range(changes):
         replace_key(user)
-    old, disk = user.key("desktop"), user.root / "disk"
-    if is_away:
-        disk.rename(user.root / "drawer")
+    old = user.key("desktop")
     with pytest.raises(AlreadyEnabled) as refused:
         at_disk(user).recover_with_password(OTHER_PASSWORD)
     assert [each.code for each in refused.value.remedies] == ["link-keys"]
     assert user.key("desktop") == old
     at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
     assert user.key("desktop") == user.key()
-    if is_away:
-        assert not disk.exists()
-        (user.root / "drawer").rename(disk)
-    else:
-        assert opens_disk(user)
+    assert opens_disk(user)
     made = at_disk(user).create([user.data])
     assert (made.lock.code, made.notices, opens_disk(user)) == ("held", (), True)
     assert [(each.name, each.backups) for each in at_disk(user).devices()] == [("desktop", 2)]
+
+
+@pytest.mark.parametrize("leaves_mount_point", [False, True])
+@pytest.mark.parametrize("link_keys", [False, True])
+def test_the_keys_are_not_linked_while_the_disk_is_away(user, link_keys, leaves_mount_point):
+    replace_key(user)
+    old, disk = user.key("desktop"), user.root / "disk"
+    disk.rename(user.root / "drawer")
+    if leaves_mount_point:
+        disk.mkdir()
+    with pytest.raises(StorageUnreachable):
+        at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=link_keys)
+    assert user.key("desktop") == old
+    (user.root / "drawer").rename(disk)
+    at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+    assert opens_disk(user)
+
+
+def test_a_device_whose_disk_is_gone_for_good_links_the_keys_with_a_new_storage(user):
+    replace_key(user)
+    (user.root / "disk").rename(user.root / "lost")
+    desktop = user.phone("desktop", storage=str(user.root / "stick"))
+    desktop.recover_with_password(OTHER_PASSWORD, link_keys=True)
+    assert desktop.create([user.data]).lock.code == "held"
 
 
 @pytest.mark.slow

@@ -264,9 +264,44 @@ def test_a_device_that_has_lost_the_key_too_needs_no_request(user):
     assert codes(user.phone().disable(delete_copies=False)) == []
 
 
-@pytest.mark.parametrize("is_away", [False, True])
-def test_a_password_that_another_device_has_changed_needs_no_request(user, is_away):
-    joined(user, "laptop").change_password(OTHER_PASSWORD)
-    if is_away:
-        user.storage.rename(user.root / "drawer")
-    assert codes(user.phone().disable(delete_copies=False)) == ["record-kept"]
+def with_new_password(device, user):
+    device.change_password(OTHER_PASSWORD)
+    device.create([user.data])
+
+
+def with_new_key(device, user):
+    device.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
+
+
+def with_leak_reported(device, user):
+    device.new_key([user.data], password=OTHER_PASSWORD, leaked=True)
+
+
+CHANGES = [with_new_password, with_new_key, with_leak_reported]
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_change_by_another_device_that_the_storage_shows_needs_no_request(user, change):
+    change(joined(user, "laptop"), user)
+    assert codes(user.phone().disable(delete_copies=False)) == ["other-devices", "record-kept"]
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_after_a_change_in_another_storage_the_key_stays_until_it_is_recovered(user, change):
+    change(in_an_empty_folder(user), user)
+    with pytest.raises(AlreadyEnabled, match="last copy") as refused:
+        user.phone().disable(delete_copies=False)
+    assert [each.code for each in refused.value.remedies] == ["recover-new-key", "give-up-key"]
+    user.phone().recover_with_password(OTHER_PASSWORD, link_keys=True)
+    user.phone().disable(delete_copies=False)
+    new = user.phone("new", storage=str(user.storage))
+    new.recover_with_password(OTHER_PASSWORD)
+    assert whole(new)
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_giving_up_a_last_copy_leaves_the_other_devices_key_in_the_vault(user, change):
+    change(in_an_empty_folder(user), user)
+    assert not user.phone().disable(delete_copies=False, delete_vault_key=True).record_deleted
+    assert user.key() is None
+    assert Client(user.vault, None).recover(OTHER_PASSWORD) == user.key("laptop")

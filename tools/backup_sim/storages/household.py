@@ -232,7 +232,8 @@ class Household(Home):
                 backup.disable(delete_copies=delete_copies, delete_vault_key=delete_vault_key)
             except AlreadyEnabled:
                 self.say(f"{device}: is told that it has the last copy of its key")
-                self.change_password(device)
+                is_lost = before.lock and before.lock.code in KEY_LOST
+                (self.change_password if is_lost else self.recover)(device)
                 backup.disable(delete_copies=delete_copies, delete_vault_key=delete_vault_key)
         if key and before.lock and before.lock.code in KEY_LOST and not delete_vault_key:
             self.promises.renew_password(key)  # the owner did not give up this last copy
