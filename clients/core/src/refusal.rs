@@ -94,8 +94,7 @@ impl Problem {
             ("exhausted", _) => (
                 ErrorKind::Exhausted,
                 "if another device has just sent the right password, try again when it is done; \
-                 unless a counted guess turns out to be right, the key is gone for ever. To start \
-                 anew now, register a new key, and let the call replace the old one",
+                 unless a counted guess turns out to be right, the key is gone for ever",
             ),
             ("locked", _) => (
                 ErrorKind::Locked,

@@ -284,6 +284,9 @@ fn explain(session: &Session, mut error: Error) -> Error {
                  type that again before the grace period ends",
             )
         }
+        ErrorKind::Exhausted => {
+            error.and("To start anew now, register a new key, and let the call replace the old one")
+        }
         _ => error,
     }
 }
