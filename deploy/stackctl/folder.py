@@ -155,9 +155,9 @@ def put_client_files(folder: Path, files: Files) -> None:
 
 
 def write(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Replace a file atomically and durably."""
+    """Replace a file atomically and durably. Several threads may do so at once."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    new = path.with_name(f".{path.name}.{os.getpid()}")
+    new = path.with_name(f".{path.name}.{os.urandom(6).hex()}")
     with new.open("wb") as file:
         new.chmod(mode)
         file.write(content)

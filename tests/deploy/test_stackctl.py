@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -24,6 +26,16 @@ from tests.support import ROOT
 from tests.support.deploy.compose_stack import said
 from tests.support.deploy.restart_cases import STACK_CASES
 from tests.support.node.five_reports import changed, failing, five
+
+
+def test_threads_may_write_one_file_at_once(tmp_path, monkeypatch):
+    """The nodes' configurations are validated side by side, and each writes the list of images."""
+    both_have_written = threading.Barrier(2, timeout=60)
+    monkeypatch.setattr("os.fsync", lambda _: both_have_written.wait())
+    path = tmp_path / "images.yml"
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(folder.write, [path] * 2, [b"text"] * 2))
+    assert ([*tmp_path.iterdir()], path.read_bytes()) == ([path], b"text")
 
 
 def test_a_setting_is_kept_until_it_is_changed(tmp_path):
