@@ -158,7 +158,9 @@ def test_a_saved_proof_is_sent_even_if_argon2id_cannot_run(vault, phone):
 def test_each_interrupted_password_is_continued_without_a_second_guess(vault, phone):
     for password in (b"one", b"right", b"three"):
         kill_at(phone, "attempt", lambda password=password: phone.recover(password))
-    with pytest.raises(errors.Exhausted, match="earlier guess of this device is unfinished") as told:
+    with pytest.raises(
+        errors.Exhausted, match="earlier guess of this device is unfinished"
+    ) as told:
         phone.recover(b"four")
     assert "start anew" not in str(told.value)
     with pytest.raises(errors.WrongPassword, match="type that again before the grace period"):
