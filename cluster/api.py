@@ -153,3 +153,8 @@ class Counters(Struct):
     """Records that this node locked while applying the log."""
     budget_violations: int = 0
     """Committed changes that this node's complete ledger refused. Anything but 0 is an alarm."""
+
+    @property
+    def lasting_exhaustions(self) -> int:
+        """The records that have stayed exhausted, or may yet."""
+        return self.exhaustions - self.exhaustions_undone

@@ -37,9 +37,10 @@ class History:
         bucket = self.buckets[-1]
         bucket.attempts += counts.attempts - before.attempts
         bucket.errors += counts.errors - before.errors
-        # A node that starts applies old lockouts, and cannot tell whether the vault serves.
+        # A node that starts applies old guesses, and cannot tell whether the vault serves.
         if self._starting_s > 0:
             self._starting_s = 0 if is_ready else self._starting_s - elapsed_s
             return
-        bucket.lockouts += counts.lockouts - before.lockouts
+        # The proof of a right last guess may come in the next bucket.
+        bucket.exhaustions = max(0, bucket.exhaustions + counts.exhaustions - before.exhaustions)
         bucket.unready_s = round((bucket.unready_s or 0) + (0 if is_ready else elapsed_s), 3)

@@ -272,4 +272,5 @@ def counts(metrics: Metrics, status: HostStatus) -> Counts:
         lockouts=status.counters.lockouts,
         requests=sum(answered.values()),
         errors=sum(number for code, number in answered.items() if code in SERVER_ERRORS),
+        exhaustions=status.counters.lasting_exhaustions,
     )

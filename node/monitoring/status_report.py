@@ -191,6 +191,8 @@ class Counts(Struct, frozen=True):
     """Client requests answered by this node."""
     errors: int
     """Client requests answered with an HTTP status of 500 or more."""
+    exhaustions: int = 0
+    """Accounts of the whole vault that used their last guess, less those that were soon undone."""
 
 
 class Bucket(Struct):
@@ -199,7 +201,7 @@ class Bucket(Struct):
     start: int
     """Unix time."""
     attempts: int = 0
-    lockouts: int = 0
+    exhaustions: int = 0
     errors: int = 0
     unready_s: float | None = None
     """For how long the node was not ready; None while it starts."""

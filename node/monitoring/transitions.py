@@ -162,10 +162,10 @@ def _alarms(before: Sequence[str], now: Sequence[str]) -> Iterator[Transition]:
 
 
 def _counters(before: HostStatus, now: HostStatus) -> Iterator[Transition]:
-    locked = now.counters.lockouts - before.counters.lockouts
-    if locked > 0:
-        what = "1 account was" if locked == 1 else f"{locked} accounts were"
-        yield Transition("lockouts", f"{what} locked", "warning")
+    for field, text in (("lasting_exhaustions", "left without a guess"), ("lockouts", "locked")):
+        if (count := getattr(now.counters, field) - getattr(before.counters, field)) > 0:
+            what = "1 account was" if count == 1 else f"{count} accounts were"
+            yield Transition("lockouts", f"{what} {text}", "warning")
     for field, text in (
         ("snapshots_built", "built for a node that is far behind"),
         ("snapshots_installed", "installed: this node was far behind"),

@@ -37,11 +37,13 @@ def console(console_vault: Vault5, browser: Browser) -> Iterator[ConsolePage]:
         yield console
 
 
-def told(*unready_s: float | None, now: int = NOW, run: int = 1, lockouts=(0, 0, 0)) -> list[Any]:
+def told(
+    *unready_s: float | None, now: int = NOW, run: int = 1, exhaustions=(0, 0, 0)
+) -> list[Any]:
     """A node's answer, with one attempt in each of its last buckets."""
     buckets = [
         {"start": now - 10 * age, "attempts": 1, "errors": 0, "unready_s": seconds}
-        | {"lockouts": lockouts[age]}
+        | {"exhaustions": exhaustions[age]}
         for age, seconds in enumerate(reversed(unready_s))
     ]
     return [run, now, buckets]
@@ -57,12 +59,12 @@ HISTORIES = {
     "a clock is wrong": ([[told(0, 7, 0, now=NOW + 60), *[OUT] * 4]], {"outage": 7, "partial": 0}),
     "two old nodes": ([[OUT, OUT, OUT, OLD, OLD]], {"attempts": 9, "outage": 7, "partial": 3}),
     "old nodes may have served": ([[told(7), *[OLD] * 4]], {"outage": None}),
-    "nothing is known": ([[OLD] * 5], {"attempts": None, "lockouts": None, "outage": None}),
+    "nothing is known": ([[OLD] * 5], {"attempts": None, "exhaustions": None, "outage": None}),
     "a node dies": ([[WELL] * 5, [None, *[WELL] * 4]], {"attempts": 15, "partial": 0}),
     "a node restarts": ([[WELL] * 5, [told(None, run=2), *[WELL] * 4]], {"attempts": 16}),
-    "nodes apply a lock at different times": (
-        [[told(0, 0, 0, lockouts=(1, 0, 0)), told(0, 0, 0, lockouts=(0, 1, 0)), *[WELL] * 3]],
-        {"lockouts": 1},
+    "nodes apply a last guess at different times": (
+        [[told(0, 0, 0, exhaustions=(1, 0, 0)), told(0, 0, 0, exhaustions=(0, 1, 0)), *[WELL] * 3]],
+        {"exhaustions": 1},
     ),
 }
 
@@ -123,7 +125,7 @@ def test_every_runbook_that_an_alarm_names_exists() -> None:
 )
 def test_console_alarms_and_prometheus_alerts_use_the_same_threshold(rule: str) -> None:
     assert rule in (ROOT / "deploy" / "prometheus" / "rules.yml").read_text()
-    assert "const LOCKOUTS = 20;" in (FOLDER / "app.js").read_text()
+    assert "const EXHAUSTIONS = 20;" in (FOLDER / "app.js").read_text()
 
 
 def test_every_file_of_the_console_is_served_and_small() -> None:

@@ -339,6 +339,14 @@ def test_lockouts_are_reported_only_as_a_count(locked, text):
     assert (told.text, told.shard, told.peer) == (text, None, None)
 
 
+@pytest.mark.parametrize(
+    ("undone", "texts"), [(1, ["2 accounts were left without a guess"]), (3, [])]
+)
+def test_last_guesses_are_reported_before_their_locks_unless_they_were_right(undone, texts):
+    now = observed(counters={"exhaustions": 3, "exhaustions_undone": undone})
+    assert [each.text for each in transitions(WELL, now)] == texts
+
+
 def test_a_lost_link_is_recorded_before_the_new_leader():
     now = observed(
         links=(link(connected=False, failures=1, last_error="reset by peer"),),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from node.monitoring.history import BUCKET_S, BUCKETS, START_S, History
 from node.monitoring.status_report import Bucket, Counts
 
@@ -12,20 +14,29 @@ def sampled(seconds, is_ready) -> list[Bucket]:
     """The history of a node that counts one of everything in each second."""
     history = History()
     for number, second in enumerate(seconds, 1):
-        history.add(NOON + second, Counts(*[number] * 4), is_ready=is_ready(second))
+        history.add(NOON + second, Counts(*[number] * 5), is_ready=is_ready(second))
     return list(history.buckets)
 
 
 def test_counts_and_the_time_without_readiness_go_to_their_bucket():
     assert sampled(range(30), lambda second: not 17 <= second < 24)[1:] == [
-        Bucket(NOON + 10, attempts=10, lockouts=10, errors=10, unready_s=3),
-        Bucket(NOON + 20, attempts=10, lockouts=10, errors=10, unready_s=4),
+        Bucket(NOON + 10, attempts=10, exhaustions=10, errors=10, unready_s=3),
+        Bucket(NOON + 20, attempts=10, exhaustions=10, errors=10, unready_s=4),
     ]
+
+
+@pytest.mark.parametrize(("proof_s", "counted"), [(5, [0, 0]), (15, [1, 0])])
+def test_a_right_last_guess_is_taken_back_and_no_bucket_becomes_negative(proof_s, counted):
+    history = History()
+    for second in range(2 * BUCKET_S):
+        counts = Counts(0, 0, 0, 0, exhaustions=int(3 <= second < proof_s))
+        history.add(NOON + second, counts, is_ready=True)
+    assert [each.exhaustions for each in history.buckets] == counted
 
 
 def test_a_start_is_no_outage_unless_the_node_stays_unready():
     *starting, last = sampled(range(int(START_S) + BUCKET_S), lambda _: False)
-    assert {(each.unready_s, each.lockouts, each.errors) for each in starting} == {(None, 0, 10)}
+    assert {(each.unready_s, each.exhaustions, each.errors) for each in starting} == {(None, 0, 10)}
     assert last.unready_s == 9
 
 

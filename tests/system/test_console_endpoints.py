@@ -94,7 +94,13 @@ def test_a_killed_node_and_its_return_are_in_the_state_and_the_event_stream(vaul
     for node in well["nodes"]:
         assert node["reachable"]
         assert node["view"]["status"]["node"] == node["node"]
-        assert set(node["view"]["counts"]) == {"attempts", "lockouts", "requests", "errors"}
+        assert set(node["view"]["counts"]) == {
+            "attempts",
+            "lockouts",
+            "requests",
+            "errors",
+            "exhaustions",
+        }
     shards = {line["shard"]: line for line in well["shards"]}
     assert sorted(shards) == list(range(len(shards)))
 

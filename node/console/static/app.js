@@ -11,7 +11,7 @@ import { Nodes } from "./nodes.js";
 import { Rates } from "./rates.js";
 import { Shards } from "./shards.js";
 import { Traffic } from "./traffic.js";
-import { ago, clipped, clock, counted, grouped, moment, named, plural, span } from "./words.js";
+import { ago, clipped, clock, counted, grouped, moment, named, span } from "./words.js";
 
 const POLL_MS = 2000;
 const HIDDEN_POLL_MS = 10_000; // while the page is in the background
@@ -20,7 +20,7 @@ const STALE_MS = 6000; // three polls without an answer
 const TICK_MS = 1000;
 const WHY_LINES = 5;
 const LIMIT_NAME = 14; // characters
-const LOCKOUTS = 20; // in 15 minutes; the lowest threshold of the alert LockoutSpike
+const EXHAUSTIONS = 20; // in 15 minutes; the lowest threshold of the alert LockoutSpike
 
 const SAFE = "Nothing is lost or miscounted.";
 const VERDICTS = {
@@ -86,7 +86,7 @@ function show(state, now) {
   views.nodes.show(state, now);
   views.traffic.show(rates);
   if (asked?.view) views.events.follow(asked.view.status.incarnation);
-  showAlarms(state.alarms, rates.total("lockouts"));
+  showAlarms(state.alarms, rates.total("exhaustions"));
   showTiles(state);
 }
 
@@ -107,12 +107,11 @@ function showTiles(state) {
 }
 
 /** The node's alarms, and the one that needs the counts of the last 15 minutes. */
-function showAlarms(alarms, lockouts) {
+function showAlarms(alarms, exhaustions) {
   const all = [...alarms];
-  if (lockouts > LOCKOUTS) {
-    const text = `${plural(lockouts, "account was", "accounts were")} locked in 15 minutes`;
-    // A day after a restart, the locks of a whole day come at once, even without an attack.
-    all.unshift({ severity: "warning", text, runbook: "LockoutSpike" });
+  if (exhaustions > EXHAUSTIONS) {
+    const text = `${grouped(exhaustions)} accounts have used all their guesses in 15 minutes`;
+    all.unshift({ severity: "critical", text, runbook: "LockoutSpike" });
   }
   setText(byId("alarms-count"), all.length || "");
   setText(byId("alarms-none"), "None.");

@@ -1,14 +1,14 @@
 // The vault's last 15 minutes, from the history of each node (node/monitoring/history.py). Pure, with
 // bounded memory. The page keeps what it has seen, because a node loses its history when it stops.
 //
-// Attempts and errors are counted by the node that served them, so they are added up. Lockouts are
-// counted by every node that applies them, so the node that has seen the most counts. An outage is a
-// time in which no node was ready.
+// Attempts and errors are counted by the node that served them, so they are added up. Exhausted
+// accounts are counted by every node, so the node that has seen the most counts. An outage is a time in
+// which no node was ready.
 
 export const BUCKET_MS = 10_000;
 export const BUCKETS = 90;
 export const WINDOW_MS = BUCKET_MS * BUCKETS;
-const KINDS = ["attempts", "lockouts", "errors", "outage"];
+const KINDS = ["attempts", "exhaustions", "errors", "outage"];
 
 /** The sum of the values that are known, or null. */
 function sum(rows, kind) {
@@ -36,8 +36,8 @@ export class Rates {
     }
     for (const [key, { at }] of this.seen) if (at < first || at > now + BUCKET_MS) this.seen.delete(key);
     const rows = [...this.seen.values()];
-    const lockouts = (node) => sum(rows.filter((row) => row.node === node), "lockouts");
-    const [source] = [...new Set(rows.map(({ node }) => node))].sort((a, b) => lockouts(b) - lockouts(a));
+    const exhaustions = (node) => sum(rows.filter((row) => row.node === node), "exhaustions");
+    const [source] = [...new Set(rows.map(({ node }) => node))].sort((a, b) => exhaustions(b) - exhaustions(a));
     // Nodes of version 0.9.0 have no history, and enough of them can serve without the others.
     const mayHaveServed = answering.filter(({ view }) => !view.history?.length).length >= state.threshold;
     this.buckets = Array.from({ length: BUCKETS }, (_, place) => {
@@ -49,7 +49,7 @@ export class Rates {
         isPartial: new Set(here.map(({ node }) => node)).size < state.nodes.length,
         attempts: sum(here, "attempts"),
         errors: sum(here, "errors"),
-        lockouts: sum(here.filter(({ node }) => node === source), "lockouts"),
+        exhaustions: sum(here.filter(({ node }) => node === source), "exhaustions"),
         outage: outage === Infinity || (outage > 0 && mayHaveServed) ? null : outage,
       };
     });

@@ -7,7 +7,7 @@ import { clock, grouped } from "./words.js";
 
 const ROWS = [
   { kind: "attempts", name: "Attempts", tone: "plain" },
-  { kind: "lockouts", name: "Lockouts", tone: "bad" },
+  { kind: "exhaustions", name: "Exhausted", tone: "bad" },
   { kind: "errors", name: "Errors (5xx)", tone: "warn" },
   { kind: "outage", name: "Outage, s", tone: "bad", scale: BUCKET_MS / 1000 },
 ];

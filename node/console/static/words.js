@@ -9,9 +9,6 @@ export function counted(number, one, many) {
   return `${COUNTS[number] ?? number} ${number === 1 ? one : many}`;
 }
 
-/** "1 entry", "6,200 entries". */
-export const plural = (number, one, many) => `${grouped(number)} ${number === 1 ? one : many}`;
-
 /** 6200 as "6,200"; null, which is not known, as a dash. */
 export const grouped = (number) => number === null ? "–" : Math.round(number).toLocaleString("en-US");
 

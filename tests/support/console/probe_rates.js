@@ -8,7 +8,7 @@ async ([module, answers]) => {
   });
   for (const [at, nodes] of answers)
     rates.add({ t: new Date(at * 1000).toISOString(), threshold: 3, nodes: Object.entries(nodes).map(node) });
-  const totals = ["attempts", "lockouts", "outage"].map((kind) => [kind, rates.total(kind)]);
+  const totals = ["attempts", "exhaustions", "outage"].map((kind) => [kind, rates.total(kind)]);
   const partial = rates.known().filter(({ isPartial }) => isPartial).length;
   return { ...Object.fromEntries(totals), partial, kept: rates.seen.size };
 }
