@@ -73,6 +73,7 @@ def test_the_console_shows_an_isolated_and_a_dead_data_center_and_their_return(
     expect(reason).to_contain_text("last answer")
     console.expect_no_shard_led_by(DEAD)
     expect(page.locator("#tile-lag")).to_have_text(UNKNOWN)
+    expect(page.locator("#why")).not_to_contain_text("still hear")
     console.write_picture("dead")
 
     console_vault.restart(DEAD)
