@@ -41,6 +41,13 @@ class History:
         if self._starting_s > 0:
             self._starting_s = 0 if is_ready else self._starting_s - elapsed_s
             return
-        # The proof of a right last guess may come in the next bucket.
-        bucket.exhaustions = max(0, bucket.exhaustions + counts.exhaustions - before.exhaustions)
+        self._add_exhaustions(counts.exhaustions - before.exhaustions)
         bucket.unready_s = round((bucket.unready_s or 0) + (0 if is_ready else elapsed_s), 3)
+
+    def _add_exhaustions(self, change: int) -> None:
+        """An exhaustion that is undone leaves the newest bucket that has one."""
+        for bucket in reversed(self.buckets):
+            total = bucket.exhaustions + change
+            bucket.exhaustions, change = max(0, total), min(0, total)
+            if not change:
+                return

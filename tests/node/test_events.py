@@ -342,7 +342,7 @@ def test_lockouts_are_reported_only_as_a_count(locked, text):
 @pytest.mark.parametrize(
     ("undone", "texts"), [(1, ["2 accounts were left without a guess"]), (3, [])]
 )
-def test_last_guesses_are_reported_before_their_locks_unless_they_were_right(undone, texts):
+def test_last_guesses_are_reported_before_their_locks_unless_they_are_undone_already(undone, texts):
     now = observed(counters={"exhaustions": 3, "exhaustions_undone": undone})
     assert [each.text for each in transitions(WELL, now)] == texts
 

@@ -25,13 +25,13 @@ def test_counts_and_the_time_without_readiness_go_to_their_bucket():
     ]
 
 
-@pytest.mark.parametrize(("proof_s", "counted"), [(5, [0, 0]), (15, [1, 0])])
-def test_a_right_last_guess_is_taken_back_and_no_bucket_becomes_negative(proof_s, counted):
+@pytest.mark.parametrize("proof_s", [5, 15, 25])
+def test_a_right_last_guess_is_taken_back_whenever_its_proof_comes(proof_s):
     history = History()
-    for second in range(2 * BUCKET_S):
-        counts = Counts(0, 0, 0, 0, exhaustions=int(3 <= second < proof_s))
+    for second in range(3 * BUCKET_S):
+        counts = Counts(0, 0, 0, 0, exhaustions=(second >= 2) + (3 <= second < proof_s))
         history.add(NOON + second, counts, is_ready=True)
-    assert [each.exhaustions for each in history.buckets] == counted
+    assert [each.exhaustions for each in history.buckets] == [1, 0, 0]
 
 
 def test_a_start_is_no_outage_unless_the_node_stays_unready():
