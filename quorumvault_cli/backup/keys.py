@@ -255,7 +255,8 @@ def _explain_new_key(session: Session, *, leaked: bool) -> None:
     for each in session.backup.devices():
         say(f"  {device_text(each)}")
     say("First restore what only they have. Other devices here stop until they have the new key.")
-    say("In any other disk or storage, the next backup erases the older ones of all devices.")
+    say("On another disk, this device's next backup erases the older backups of all devices too.")
+    say("A device with a storage of its own keeps its backups until it also reports the leak.")
 
 
 def _keep_old_digits(session: Session, file: Path | None) -> str | None:

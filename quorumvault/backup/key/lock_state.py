@@ -152,7 +152,7 @@ def may_be_last_copy(lock: KeyLock, has_successor: Callable[[], bool]) -> bool:
     Only a guess tells another device's new password from its new key. `has_successor` says whether
     the storage shows a new key, which then opens or erases the backups there.
     """
-    return lock.code in KEY_LOST or (lock.code == "replaced" and not has_successor())
+    return lock.code in KEY_LOST or (lock.code in OTHER_REGISTRATION and not has_successor())
 
 
 def describe_lock(answer: LastAnswer | str | None, last: LastAnswer | None) -> KeyLock:

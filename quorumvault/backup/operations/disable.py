@@ -62,10 +62,11 @@ LAST_COPY: Final = Message(
     Remedy("give-up-key", "ask to delete the vault's key too"),
 )
 PERHAPS_LAST_COPY: Final = Message(
-    "another device has changed the password or the key in the vault, so this may be the last copy"
-    " of this device's key; nothing was changed. ",
+    "another device has changed the vault's record, and this storage does not show how. So this may"
+    " be the last copy of this device's key; nothing was changed. ",
     Remedy("recover-new-key", "Recover the key"),
-    " with the new password first. If no password is to open this device's backups, ",
+    " with the current password first, or switch this device to the 64 digits. If no password is to"
+    " open any backup of this account, ",
     Remedy("give-up-key", "ask to delete the vault's key too"),
 )
 

@@ -14,6 +14,8 @@ from tests.support.sdk.client import restore
 pytestmark = pytest.mark.slow
 
 SECRET = ("--account", "alice", "--password-file", "-")
+CHANGES = ("replaced", "moved")
+"""After these answers, the vault has this device's key or another one."""
 
 
 @pytest.fixture
@@ -165,18 +167,18 @@ def test_a_partial_backup_does_not_hide_a_lost_key(phone):
     assert "partial: not everything could be read" in said(phone.run("status", text=True))
 
 
-@pytest.mark.parametrize("code", [*LOSSES, "replaced"])
+@pytest.mark.parametrize("code", [*LOSSES, *CHANGES])
 def test_yes_does_not_let_disable_delete_the_last_copy(phone, code):
     phone.monkeypatch.setattr(lock_state, "judge", lambda *_: code)
     exit_code, told = phone.fails("disable", "--keep-copies", "--yes")
     assert (exit_code, phone.ok("status")["mode"]) == (Exit.CONFLICT, "password")
-    repair = "recover" if code == "replaced" else "change-password"
+    repair = "recover" if code in CHANGES else "change-password"
     assert f"`quorumvault backup {repair}`" in told["message"]
     assert "add --delete-vault-key" in told["message"]
     phone.ok("disable", "--keep-copies", "--yes", "--delete-vault-key")
 
 
-@pytest.mark.parametrize("code", sorted({*get_args(lock_state.Answer)} - {*LOSSES, "replaced"}))
+@pytest.mark.parametrize("code", sorted({*get_args(lock_state.Answer)} - {*LOSSES, *CHANGES}))
 def test_disable_promises_no_password_while_the_vault_has_the_key(phone, code):
     phone.monkeypatch.setattr(lock_state, "judge", lambda *_: code)
     text = said(phone.run("disable", "--keep-copies", "--yes", text=True))

@@ -299,6 +299,18 @@ def test_after_a_change_in_another_storage_the_key_stays_until_it_is_recovered(u
     assert whole(new)
 
 
+def test_digits_are_a_way_out_if_the_vault_never_returns_after_another_devices_change(user):
+    with_new_password(in_an_empty_folder(user), user)
+    user.phone().create([user.data])
+    user.vault.down = set(SEATS)
+    with pytest.raises(AlreadyEnabled, match="64 digits"):
+        user.phone().disable(delete_copies=False)
+    with pytest.raises(Unavailable):
+        user.phone().confirm_digits(user.phone().switch_to_digits())
+    user.phone().disable(delete_copies=False)
+    assert user.key() is None
+
+
 @pytest.mark.parametrize("change", CHANGES)
 def test_giving_up_a_last_copy_leaves_the_other_devices_key_in_the_vault(user, change):
     change(in_an_empty_folder(user), user)
