@@ -11,7 +11,13 @@ from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup import catalog
 from quorumvault.backup.catalog import list_folders
-from quorumvault.backup.errors import AlreadyEnabled, KeyReplaced, NoBackup, WrongKey
+from quorumvault.backup.errors import (
+    AlreadyEnabled,
+    KeyReplaced,
+    NoBackup,
+    StorageUnreachable,
+    WrongKey,
+)
 from quorumvault.backup.format.keys import FORMAT_VERSION, Keys, key_id_of
 from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import NewKey
@@ -37,6 +43,10 @@ OTHER_KEY: Final = (
 )
 KEEP_APART: Final = (
     "recover with another profile, or disable backups here first if you don't need those backups"
+)
+DISK_AWAY: Final = (
+    "the vault has another key than this device, whose backups are not in the storage: connect"
+    " their disk. If it is gone for good, recover with the address of a new storage"
 )
 REPLACE_KEY: Final = Remedy("replace-vault-key", "change the password and confirm the replacement")
 EARLIER_KEY: Final = Message(
@@ -212,7 +222,10 @@ def _link(
     """Make `keys` the successor of this device's key. Only the user knows whether it is."""
     if is_restored:
         raise AlreadyEnabled(RESTORED_KEY)
-    storage = parts.history.open_for_writing(profile)  # An absent disk would get no link.
+    try:
+        storage = parts.history.open_for_writing(profile)
+    except StorageUnreachable as error:  # Its advice would make a backup under the old key.
+        raise StorageUnreachable(DISK_AWAY) from error
     if not is_agreed:
         message = Message(
             f"{OTHER_KEY}. If the vault's key is a newer one from another device, ",

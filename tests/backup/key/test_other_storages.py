@@ -125,7 +125,7 @@ def test_the_keys_are_not_linked_while_the_disk_is_away(user, link_keys, leaves_
     disk.rename(user.root / "drawer")
     if leaves_mount_point:
         disk.mkdir()
-    with pytest.raises(StorageUnreachable):
+    with pytest.raises(StorageUnreachable, match=r"connect their disk.*new storage"):
         at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=link_keys)
     assert user.key("desktop") == old
     (user.root / "drawer").rename(disk)
