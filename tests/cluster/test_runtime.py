@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import hashlib
+import operator
 from typing import TYPE_CHECKING
 
 import pytest
@@ -354,7 +355,8 @@ async def test_a_node_stops_when_its_store_is_rolled_back_and_its_peers_then_ref
     copy = StoreCopy(node.store.file.path.parent)
     assert done(await vault.register(5, "after the copy"))
     reached = commits(node.runtime._host)
-    await until(lambda: commits(vault.nodes[1].runtime._host, 5) == reached)
+    # The other shard's first commit may arrive only now, with a heartbeat.
+    await until(lambda: all(map(operator.ge, commits(vault.nodes[1].runtime._host, 5), reached)))
     await until(lambda: not node.runtime._disk.busy_s())
     copy.write_back()
     await until(lambda: node.fatal)
