@@ -47,12 +47,12 @@ class KeyHistory:
                 keys = next((one.keys for one in former if one.keys.key_id.hex() in stored), keys)
         return profile, keys
 
-    def open_for_writing(self, profile: Profile) -> Storage:
-        """Open the storage, and check that it has the folder of this device's earlier backups."""
+    def open_for_writing(self, profile: Profile, *newer: Keys) -> Storage:
+        """Open the storage, and check that it has a folder of this device's keys or of `newer`."""
         storage = self.storage.open()
         if self.storage.known_generation(profile):
-            former = (each.keys.key_id.hex() for each in self.former(profile))
-            key_ids = (str(profile.key_id), *former)
+            others = (*newer, *(each.keys for each in self.former(profile)))
+            key_ids = (str(profile.key_id), *(each.key_id.hex() for each in others))
             storage.require_folder([name for key_id in key_ids for name in folders_of(key_id)])
         return storage
 

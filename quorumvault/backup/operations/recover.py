@@ -41,12 +41,10 @@ LINK_KEYS: Final = Remedy("link-keys", "link the two keys")
 OTHER_KEY: Final = (
     "this device has backups under another key, and perhaps the only copy of that key"
 )
-KEEP_APART: Final = (
-    "recover with another profile, or disable backups here first if you don't need those backups"
-)
 DISK_AWAY: Final = (
-    "the vault has another key than this device, whose backups are not in the storage: connect"
-    " their disk. If it is gone for good, recover with the address of a new storage"
+    "the vault has another key than this device, and the storage has no backups under either key:"
+    " connect their disk. If they are gone for good, recover with the address of a new storage, or"
+    " first make a backup in this one on the other device"
 )
 REPLACE_KEY: Final = Remedy("replace-vault-key", "change the password and confirm the replacement")
 EARLIER_KEY: Final = Message(
@@ -153,7 +151,10 @@ def _adopt(
     if is_linking:
         # A key that was itself replaced must not come to open its successor.
         if moved is not None or link is None or not both_have_password:
-            raise AlreadyEnabled(f"{OTHER_KEY}: {KEEP_APART}")
+            raise AlreadyEnabled(
+                f"{OTHER_KEY}: recover with another profile, or disable backups here first if you"
+                " don't need those backups"
+            )
         link(keys)
         continues = True
     found = parts.copies.catalog(keys, skip_refused=True)
@@ -223,14 +224,14 @@ def _link(
     if is_restored:
         raise AlreadyEnabled(RESTORED_KEY)
     try:
-        storage = parts.history.open_for_writing(profile)
+        storage = parts.history.open_for_writing(profile, keys)
     except StorageUnreachable as error:  # Its advice would make a backup under the old key.
         raise StorageUnreachable(DISK_AWAY) from error
     if not is_agreed:
         message = Message(
             f"{OTHER_KEY}. If the vault's key is a newer one from another device, ",
             LINK_KEYS,
-            f", so that the new one opens these backups too. Otherwise {KEEP_APART}",
+            ", so that the new one opens these backups too. Otherwise recover with another profile",
         )
         raise AlreadyEnabled(message)
     leaked = profile.moved == "leaked"

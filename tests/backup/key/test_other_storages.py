@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import shutil
 
 import pytest
 
@@ -139,6 +140,68 @@ def test_a_device_whose_disk_is_gone_for_good_links_the_keys_with_a_new_storage(
     desktop = user.phone("desktop", storage=str(user.root / "stick"))
     desktop.recover_with_password(OTHER_PASSWORD, link_keys=True)
     assert desktop.create([user.data]).lock.code == "held"
+
+
+def erase_everything(user):
+    user.phone().forget("laptop")
+    user.phone().disable(delete_copies=True, delete_vault_key=True)
+    user.phone().enable_with_password(OTHER_PASSWORD)
+
+
+def delete_the_folders_by_hand(user):
+    for folder in user.storage.iterdir():
+        shutil.rmtree(folder)
+    user.phone().disable(delete_copies=False, delete_vault_key=True)
+    user.phone().enable_with_password(OTHER_PASSWORD)
+
+
+@pytest.fixture
+def laptop(user):
+    """Shares the phone's storage."""
+    laptop = user.phone("laptop", storage=str(user.storage))
+    laptop.recover_with_password(PASSWORD)
+    laptop.create([user.data])
+    return laptop
+
+
+@pytest.mark.parametrize("start_anew", [erase_everything, delete_the_folders_by_hand])
+def test_a_storage_with_only_the_new_keys_backups_is_not_taken_for_an_absent_disk(
+    user, laptop, start_anew
+):
+    start_anew(user)
+    user.phone().create([user.data])
+    with pytest.raises(AlreadyEnabled) as refused:
+        laptop.recover_with_password(OTHER_PASSWORD)
+    assert [each.code for each in refused.value.remedies] == ["link-keys"]
+    laptop.recover_with_password(OTHER_PASSWORD, link_keys=True)
+    made = laptop.create([user.data])
+    assert [each.code for each in made.notices] == ["last-backup-missing"]
+    assert (made.lock.code, whole(laptop)) == ("held", True)
+    assert sorted(each.name for each in user.phone().devices()) == ["laptop", "phone"]
+
+
+@pytest.mark.parametrize("start_anew", [erase_everything, delete_the_folders_by_hand])
+def test_an_emptied_storage_is_linked_once_the_other_device_has_a_backup_there(
+    user, laptop, start_anew
+):
+    start_anew(user)
+    with pytest.raises(StorageUnreachable, match="make a backup in this one on the other"):
+        laptop.recover_with_password(OTHER_PASSWORD, link_keys=True)
+    user.phone().create([user.data])
+    laptop.recover_with_password(OTHER_PASSWORD, link_keys=True)
+    assert user.key("laptop") == user.key()
+
+
+def test_a_disk_without_the_old_key_is_linked_and_the_other_disk_at_its_next_backup(user):
+    replace_key(user)
+    (user.root / "disk").rename(user.root / "drawer")
+    user.phone(storage=str(user.root / "disk")).create([user.data])
+    at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
+    (user.root / "disk").rename(user.root / "second")
+    (user.root / "drawer").rename(user.root / "disk")
+    at_disk(user).create([user.data])
+    assert opens_disk(user)
+    assert [(each.name, each.backups) for each in at_disk(user).devices()] == [("desktop", 2)]
 
 
 @pytest.mark.slow

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import json
+import shutil
 
 import pytest
 
 from chaos.conformance.vault import SEATS
 from quorumvault import Exhausted, Unavailable, WrongPassword
-from quorumvault.backup import AlreadyEnabled, AsyncBackup
+from quorumvault.backup import AlreadyEnabled, AsyncBackup, KeyReplaced
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser, FlowVault, whole
 from tests.support.sdk.client import Client
 
@@ -297,6 +299,50 @@ def test_after_a_change_in_another_storage_the_key_stays_until_it_is_recovered(u
     new = user.phone("new", storage=str(user.storage))
     new.recover_with_password(OTHER_PASSWORD)
     assert whole(new)
+
+
+def with_the_second_disk(user, change):
+    laptop = joined(user, "laptop")
+    shutil.copytree(user.storage, user.root / "second")
+    change(laptop, user)
+    with contextlib.suppress(KeyReplaced):
+        user.phone().create([user.data])
+    user.storage.rename(user.root / "first")
+    (user.root / "second").rename(user.storage)
+    return user.phone()
+
+
+def with_the_other_devices_storage(user, change):
+    laptop = in_an_empty_folder(user)
+    laptop.create([user.data])
+    change(laptop, user)
+    return user.phone(storage=str(user.root / "empty"))
+
+
+def after_a_backup_in_the_other_devices_storage(user, change):
+    with contextlib.suppress(KeyReplaced):
+        with_the_other_devices_storage(user, change).create([user.data])
+    return user.phone(storage=str(user.storage))
+
+
+@pytest.mark.parametrize("change", [with_new_key, with_leak_reported])
+@pytest.mark.parametrize(
+    "prepare",
+    [
+        with_the_second_disk,
+        with_the_other_devices_storage,
+        after_a_backup_in_the_other_devices_storage,
+    ],
+)
+def test_a_new_key_that_only_another_storage_shows_does_not_let_the_key_go(user, prepare, change):
+    key, phone = user.key(), prepare(user, change)
+    with pytest.raises(AlreadyEnabled, match="last copy"):
+        phone.disable(delete_copies=False)
+    assert user.key() == key
+    phone = user.phone(storage=str(user.storage))
+    phone.recover_with_password(OTHER_PASSWORD, link_keys=True)
+    phone.disable(delete_copies=False)
+    assert user.key() is None
 
 
 def test_digits_are_a_way_out_if_the_vault_never_returns_after_another_devices_change(user):
