@@ -78,14 +78,10 @@ class Copies:
 
     def is_replaced(self, profile: Profile) -> bool:
         """Whether a newer key has replaced this one. If the storage fails, the profile decides."""
-        return profile.moved is not None or self.shows_successor(profile)
-
-    def shows_successor(self, profile: Profile) -> bool:
-        """Whether the storage answers in time that a newer key has replaced this one."""
-        if (keys := self.current_keys(profile)) is None:
-            return False
-        url, options = self._storage.location(profile)
-        return ask_briefly(url, options, lambda storage: read_moved(storage, keys)) is not None
+        if profile.moved is None and (keys := self.current_keys(profile)):
+            url, options = self._storage.location(profile)
+            return ask_briefly(url, options, lambda storage: read_moved(storage, keys)) is not None
+        return profile.moved is not None
 
     def current_keys(self, profile: Profile) -> Keys | None:
         """Return the profile's current keys, or None if the key store does not have them."""

@@ -103,7 +103,7 @@ def disable(
     )
     if not delete_vault_key and manager.stored_keys() is not None:
         lock = manager.lock_state(profile, ask=True)
-        if lock and may_be_last_copy(lock, lambda: _has_successor(parts, profile)):
+        if lock and may_be_last_copy(lock, lambda: parts.copies.is_replaced(profile)):
             raise AlreadyEnabled(LAST_COPY if lock.code in KEY_LOST else PERHAPS_LAST_COPY)
     if change.cleared and manager.stored_keys() is None:  # only the last step was interrupted
         return _end(parts, change, kept=())
@@ -150,11 +150,6 @@ def disable(
     return dataclasses.replace(
         ended, removed_objects=removed, others=facts.other_devices, notices=notices
     )
-
-
-def _has_successor(parts: Parts, profile: Profile) -> bool:
-    """Only the profile's own storage counts, because a new key reaches one storage at first."""
-    return parts.storage.is_saved(profile) and parts.copies.shows_successor(profile)
 
 
 def _end(parts: Parts, change: Disable, kept: tuple[str, ...]) -> Disabled:

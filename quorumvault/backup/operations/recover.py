@@ -238,6 +238,5 @@ def _link(
     link = make_link(parts.manager.key(profile), keys, leaked=leaked)
     former = follow((*profile.former, link), keys)
     # Once the profile has the link, a repeated call no longer gets here, so the storage is first.
-    if replaced_keys.in_storage(storage, former):
-        replaced_keys.store_links(storage, former)
+    replaced_keys.store_links(storage, former)
     parts.manager.link(keys, leaked=leaked)

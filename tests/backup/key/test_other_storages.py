@@ -192,16 +192,23 @@ def test_an_emptied_storage_is_linked_once_the_other_device_has_a_backup_there(
     assert user.key("laptop") == user.key()
 
 
-def test_a_disk_without_the_old_key_is_linked_and_the_other_disk_at_its_next_backup(user):
-    replace_key(user)
-    (user.root / "disk").rename(user.root / "drawer")
-    user.phone(storage=str(user.root / "disk")).create([user.data])
-    at_disk(user).recover_with_password(OTHER_PASSWORD, link_keys=True)
-    (user.root / "disk").rename(user.root / "second")
-    (user.root / "drawer").rename(user.root / "disk")
-    at_disk(user).create([user.data])
+@pytest.mark.parametrize("storage", ["disk", "stick"])
+def test_a_link_outlives_its_device_although_the_disk_with_the_old_key_was_away(user, storage):
+    replace_key(user, leaked=True)
+    disk, url = user.root / "disk", str(user.root / storage)
+    disk.rename(user.root / "drawer")
+    tablet = user.phone("tablet", storage=url)
+    tablet.recover_with_password(OTHER_PASSWORD)
+    tablet.create([user.data])
+    desktop = user.phone("desktop", storage=url)
+    desktop.recover_with_password(OTHER_PASSWORD, link_keys=True)
+    desktop.disable(delete_copies=False)
+    tablet.create([user.data])
+    (user.root / storage).rename(user.root / "second")
+    (user.root / "drawer").rename(disk)
+    at_disk(user, "tablet").create([user.data])
     assert opens_disk(user)
-    assert [(each.name, each.backups) for each in at_disk(user).devices()] == [("desktop", 2)]
+    assert "desktop" in {each.name for each in at_disk(user, "tablet").devices()}
 
 
 @pytest.mark.slow

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import copy
 import json
-import shutil
 
 import pytest
 
@@ -301,50 +300,6 @@ def test_after_a_change_in_another_storage_the_key_stays_until_it_is_recovered(u
     assert whole(new)
 
 
-def with_the_second_disk(user, change):
-    laptop = joined(user, "laptop")
-    shutil.copytree(user.storage, user.root / "second")
-    change(laptop, user)
-    with contextlib.suppress(KeyReplaced):
-        user.phone().create([user.data])
-    user.storage.rename(user.root / "first")
-    (user.root / "second").rename(user.storage)
-    return user.phone()
-
-
-def with_the_other_devices_storage(user, change):
-    laptop = in_an_empty_folder(user)
-    laptop.create([user.data])
-    change(laptop, user)
-    return user.phone(storage=str(user.root / "empty"))
-
-
-def after_a_backup_in_the_other_devices_storage(user, change):
-    with contextlib.suppress(KeyReplaced):
-        with_the_other_devices_storage(user, change).create([user.data])
-    return user.phone(storage=str(user.storage))
-
-
-@pytest.mark.parametrize("change", [with_new_key, with_leak_reported])
-@pytest.mark.parametrize(
-    "prepare",
-    [
-        with_the_second_disk,
-        with_the_other_devices_storage,
-        after_a_backup_in_the_other_devices_storage,
-    ],
-)
-def test_a_new_key_that_only_another_storage_shows_does_not_let_the_key_go(user, prepare, change):
-    key, phone = user.key(), prepare(user, change)
-    with pytest.raises(AlreadyEnabled, match="last copy"):
-        phone.disable(delete_copies=False)
-    assert user.key() == key
-    phone = user.phone(storage=str(user.storage))
-    phone.recover_with_password(OTHER_PASSWORD, link_keys=True)
-    phone.disable(delete_copies=False)
-    assert user.key() is None
-
-
 def test_digits_are_a_way_out_if_the_vault_never_returns_after_another_devices_change(user):
     with_new_password(in_an_empty_folder(user), user)
     user.phone().create([user.data])
@@ -353,6 +308,17 @@ def test_digits_are_a_way_out_if_the_vault_never_returns_after_another_devices_c
         user.phone().disable(delete_copies=False)
     with pytest.raises(Unavailable):
         user.phone().confirm_digits(user.phone().switch_to_digits())
+    user.phone().disable(delete_copies=False)
+    assert user.key() is None
+
+
+@pytest.mark.parametrize("change", [with_new_key, with_leak_reported])
+def test_a_device_that_has_seen_the_new_key_needs_neither_storage_nor_vault(user, change):
+    change(joined(user, "laptop"), user)
+    with contextlib.suppress(KeyReplaced):
+        user.phone().create([user.data])
+    user.storage.rename(user.root / "lost")
+    user.vault.down = set(SEATS)
     user.phone().disable(delete_copies=False)
     assert user.key() is None
 
