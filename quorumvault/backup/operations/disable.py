@@ -102,7 +102,7 @@ def disable(
         profile, delete_copies=delete_copies, keeps_record=not delete_vault_key
     )
     if not delete_vault_key and manager.stored_keys() is not None:
-        lock = manager.lock_state(profile, ask=True)
+        lock = manager.check_lock()
         if lock and may_be_last_copy(lock, lambda: parts.copies.is_replaced(profile)):
             raise AlreadyEnabled(LAST_COPY if lock.code in KEY_LOST else PERHAPS_LAST_COPY)
     if change.cleared and manager.stored_keys() is None:  # only the last step was interrupted

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import dataclasses
 import json
 
 import pytest
@@ -213,11 +214,16 @@ def test_the_last_copy_of_the_key_stays_so_that_the_owner_can_repair_the_lock(
     user, lose, delete_copies
 ):
     lose(user)
-    before = user.phone().status(), user.key(), sorted(user.storage.rglob("*"))
+
+    def state():
+        status = dataclasses.replace(user.phone().status(), lock=None)  # A refusal updates it.
+        return status, user.key(), sorted(user.storage.rglob("*"))
+
+    before = state()
     with pytest.raises(AlreadyEnabled, match="last copy") as refused:
         user.phone().disable(delete_copies=delete_copies)
     assert [each.code for each in refused.value.remedies] == ["lock-key-again", "give-up-key"]
-    assert (user.phone().status(), user.key(), sorted(user.storage.rglob("*"))) == before
+    assert state() == before
     user.vault.down = set()
     if user.phone().status().disabling:
         user.phone().abandon()
@@ -298,6 +304,20 @@ def test_after_a_change_in_another_storage_the_key_stays_until_it_is_recovered(u
     new = user.phone("new", storage=str(user.storage))
     new.recover_with_password(OTHER_PASSWORD)
     assert whole(new)
+
+
+def changed_elsewhere(user):
+    with_new_key(in_an_empty_folder(user), user)
+
+
+@pytest.mark.parametrize("lose", [*LOSSES, changed_elsewhere])
+def test_a_refusal_still_holds_if_the_vault_then_goes_down(user, lose):
+    lose(user)
+    for down in (user.vault.down, set(SEATS)):
+        user.vault.down = down
+        with pytest.raises(AlreadyEnabled, match="last copy"):
+            user.phone().disable(delete_copies=False)
+    assert user.key() is not None
 
 
 def test_digits_are_a_way_out_if_the_vault_never_returns_after_another_devices_change(user):
