@@ -64,7 +64,7 @@ def command_line():
     from quorumvault_cli.backup.qr import qr_lines
 
     os.environ["COLUMNS"] = "200"
-    assert "1 to 256" in command("demo --help")
+    assert "1<=x<=256" in command("demo --help")
     assert "quorumvault" in command("completion bash")
     assert "█" in "".join(qr_lines("1" * 64, Console(width=80)))
     assert b"<table>" in manual._render("start/tested.md")
