@@ -191,22 +191,24 @@ class Probe:
             hazmat_identity_ksf=True,  # Skip Argon2id, so that only the vault is timed.
         )
 
-    async def run_until_signal(self, rounds: Awaitable[None], report: Callable[[str], None]) -> int:
+    async def run_until_signal(
+        self, rounds: Awaitable[None], report: Callable[[str], None], *, is_last: bool = False
+    ) -> int:
         """Run `rounds` in the main thread, then delete the probe's record.
 
         SIGINT or SIGTERM cancels the rounds, but not the deletion, which has its own time limit.
         Return the number of that signal, or 0. `report` gets a message if the deletion fails.
+        With `is_last`, the process then ignores both signals, because it is about to end.
         """
         work = asyncio.ensure_future(rounds)
         signals: list[int] = []
 
-        def stop(number: int) -> None:
+        def stop(number: int, _frame: object) -> None:
             if not signals:
-                work.cancel()
+                work.get_loop().call_soon_threadsafe(work.cancel)
             signals.append(number)
 
-        for number in (signal.SIGINT, signal.SIGTERM):
-            asyncio.get_running_loop().add_signal_handler(number, stop, number)
+        before = {each: signal.signal(each, stop) for each in (signal.SIGINT, signal.SIGTERM)}
         try:
             await work
         except asyncio.CancelledError:
@@ -218,6 +220,8 @@ class Probe:
                     f"The probe's key could not be deleted ({problem}). It protects nothing; to "
                     f"delete it, run the probe once more with --account {shell_word(self.account)}"
                 )
+            for number, handler in before.items():
+                signal.signal(number, signal.SIG_IGN if signals and is_last else handler)
         return signals[0] if signals else 0
 
     async def round(self, *, keep_key: bool = False) -> AsyncIterator[ProbeResult]:

@@ -104,7 +104,7 @@ def probe(
         sign_ins,
     )
     with unblocked_output():
-        asyncio.run(one.run_until_signal(work, print_message))
+        asyncio.run(one.run_until_signal(work, print_message, is_last=True))
 
 
 def _sign_ins(options: list[str], *, is_service: bool) -> list[SignIn]:

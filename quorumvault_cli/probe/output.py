@@ -33,7 +33,8 @@ WIDTH: Final = 10
 def print_rounds(one: Probe, every: float | None, output: Format) -> int:
     """Run one round, or rounds until a signal, and return the exit code."""
     totals = ProbeTotals()
-    signal = asyncio.run(one.run_until_signal(_rounds(one, every, output, totals), print_message))
+    work = _rounds(one, every, output, totals)
+    signal = asyncio.run(one.run_until_signal(work, print_message, is_last=True))
     if every is None:
         return 128 + signal if signal else totals.exit_code
     if output is Format.JSON:

@@ -18,7 +18,13 @@ from cluster.state_machine.record import Rules
 from quorumvault.connection import load
 from quorumvault.errors import Denied, Unavailable
 from quorumvault_admin.probe.exporter import ProbeMetrics
-from quorumvault_admin.probe.rounds import Probe, ProbeResult, ProbeStep, WrongAnswer
+from quorumvault_admin.probe.rounds import (
+    Probe,
+    ProbeResult,
+    ProbeStep,
+    WrongAnswer,
+    load_connection,
+)
 from quorumvault_cli.exits import Exit, Failure
 from quorumvault_cli.probe import output
 from quorumvault_cli.program import app
@@ -229,7 +235,11 @@ def test_forever_ends_on_ctrl_c_with_a_summary_and_leaves_no_record(prober):
         first = running.stdout.readline()
         running.send_signal(signal.SIGINT)
         running.send_signal(signal.SIGINT)
-        rest, talk = running.communicate(timeout=30)
+        rest = ""
+        for line in running.stdout:  # A further Ctrl-C may come while the process is ending.
+            running.send_signal(signal.SIGINT)
+            rest += line
+        _, talk = running.communicate(timeout=30)
     assert "5 of 5 nodes well, slowest: " in first
     assert "without a failure" in rest
     assert [row.split()[0] for row in rest.splitlines()[-5:]] == [
@@ -238,6 +248,18 @@ def test_forever_ends_on_ctrl_c_with_a_summary_and_leaves_no_record(prober):
     assert running.returncode == Exit.OK
     assert talk == ""
     assert prober.vault.record.active is None
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_caller_that_goes_on_gets_its_signal_handlers_back(prober, number):
+    async def interrupted():
+        signal.raise_signal(number)
+        await asyncio.Event().wait()
+
+    before = signal.getsignal(number)
+    one = Probe(load_connection(prober.path, None, None), "probe-test", 5.0, None)
+    assert asyncio.run(one.run_until_signal(interrupted(), pytest.fail)) == number
+    assert signal.getsignal(number) == before
 
 
 # ---------------------------------------------------------------- what is made of the lines
