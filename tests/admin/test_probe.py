@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 
 import pytest
 import trustme
@@ -235,11 +236,13 @@ def test_forever_ends_on_ctrl_c_with_a_summary_and_leaves_no_record(prober):
         first = running.stdout.readline()
         running.send_signal(signal.SIGINT)
         running.send_signal(signal.SIGINT)
-        rest = ""
+        rest, limit = "", threading.Timer(30, running.kill)
+        limit.start()
         for line in running.stdout:  # A further Ctrl-C may come while the process is ending.
             running.send_signal(signal.SIGINT)
             rest += line
-        _, talk = running.communicate(timeout=30)
+        _, talk = running.communicate()
+        limit.cancel()
     assert "5 of 5 nodes well, slowest: " in first
     assert "without a failure" in rest
     assert [row.split()[0] for row in rest.splitlines()[-5:]] == [

@@ -219,11 +219,12 @@ def test_the_last_copy_of_the_key_stays_so_that_the_owner_can_repair_the_lock(
         status = dataclasses.replace(user.phone().status(), lock=None)  # A refusal updates it.
         return status, user.key(), sorted(user.storage.rglob("*"))
 
-    before = state()
+    before, answer = state(), user.phone().status(ask_vault=True).lock.code
     with pytest.raises(AlreadyEnabled, match="last copy") as refused:
         user.phone().disable(delete_copies=delete_copies)
     assert [each.code for each in refused.value.remedies] == ["lock-key-again", "give-up-key"]
     assert state() == before
+    assert user.phone().status().lock.code == answer
     user.vault.down = set()
     if user.phone().status().disabling:
         user.phone().abandon()
