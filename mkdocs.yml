@@ -9,64 +9,61 @@ hooks:
 # Each entry is a pattern, and a page stands where it first matches. So a new page needs no entry.
 # The hooks put the files outside docs/ under repository/.
 nav:
-  - Start:
-      - README.md
-      - Overview: repository/README.md
-      - start/quickstart.md
-      - start/concepts.md
-      - start/limits.md
-      - start/tested.md
-      - repository/THREAT_MODEL.md
-      - start/*
-      - repository/SECURITY.md
-      - repository/CHANGELOG.md
-  - Apps:
-      - apps/integrate.md
-      - apps/sdks.md
-      - apps/python.md
-      - apps/typescript.md
-      - apps/kotlin.md
-      - apps/swift.md
-      - apps/tokens.md
-      - apps/chaos-tests.md
-      - apps/*
-  - Back up files:
-      - backup/guide.md
-      - backup/*
-  - Operate:
-      - The first day:
-          - operate/plan.md
-          - operate/hsm.md
-          - operate/release.md
-          - operate/create.md
-          - operate/site.md
-          - operate/install.md
-          - operate/kubernetes.md
-          - operate/backups.md
-          - operate/monitor.md
-          - operate/checklist.md
-      - Try it:
-          - operate/containers.md
-          - operate/drill.md
-      - operate/incidents.md
-      - Runbooks:
-          - runbooks/*
-      - operate/replace.md
-      - operate/disaster-recovery.md
-      - operate/split-vault.md
-      - operate/upgrade.md
-      - operate/configure.md
-      - operate/certificates.md
-      - operate/external-ca.md
-      - operate/*
-  - Reference:
-      - reference/configuration.md
-      - reference/commands.md
-      - reference/python-api.md
-      - reference/*
-  - Write a client:
-      - protocol/client.md
-      - protocol/*
+  - Manual:
+      - Start:
+          - README.md
+          - Overview: repository/README.md
+          - start/quickstart.md
+          - start/concepts.md
+          - start/limits.md
+          - start/tested.md
+          - repository/THREAT_MODEL.md
+          - start/*
+          - repository/SECURITY.md
+          - repository/CHANGELOG.md
+      - Apps:
+          - apps/integrate.md
+          - apps/sdks.md
+          - apps/python.md
+          - apps/typescript.md
+          - apps/kotlin.md
+          - apps/swift.md
+          - apps/tokens.md
+          - apps/chaos-tests.md
+          - apps/*
+      - Back up files:
+          - backup/guide.md
+          - backup/*
+      - Operate:
+          - The first day:
+              - operate/plan.md
+              - operate/hsm.md
+              - operate/release.md
+              - operate/create.md
+              - operate/site.md
+              - operate/install.md
+              - operate/kubernetes.md
+              - operate/backups.md
+              - operate/monitor.md
+          - Try it:
+              - operate/containers.md
+              - operate/drill.md
+          - operate/incidents.md
+          - Runbooks:
+              - runbooks/*
+          - operate/replace.md
+          - operate/disaster-recovery.md
+          - operate/split-vault.md
+          - operate/upgrade.md
+          - operate/configure.md
+          - operate/certificates.md
+          - operate/external-ca.md
+          - operate/*
+      - Reference:
+          - reference/configuration.md
+          - reference/commands.md
+          - reference/python-api.md
+          - reference/*
   - Specification:
       - spec/rules.md
       - spec/crypto.md
@@ -74,7 +71,10 @@ nav:
       - spec/raft-host.md
       - spec/workers.md
       - spec/*
-  - Internals:
+      - Write a client:
+          - protocol/client.md
+          - protocol/*
+  - For contributors:
       - repository/ARCHITECTURE.md
       - repository/CONTRIBUTING.md
       - internals/testing.md

@@ -1,1 +1,1 @@
-"""Faults, drivers, simulator, workloads, checkers."""
+"""Tools that test a vault: faults and their drivers, a simulator, clients and checkers."""

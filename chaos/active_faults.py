@@ -27,17 +27,24 @@ _Fault = TypeVar("_Fault", bound=f.Kind)
 
 @dataclass(eq=False)
 class Injected:
-    """One fault that has taken effect. The times are monotonic, as in the history."""
+    """A fault that has taken effect, with its start and end times on the monotonic clock."""
 
     fault: f.Fault
     began_ns: int = field(default_factory=time.monotonic_ns)
     ended_ns: int | None = None
     is_a_break: bool = True
-    """Whether it does more than end another fault."""
+    """Whether this fault breaks something. It is False if it only ends an earlier fault."""
     is_latent: bool = False
-    """A node has accepted a damaged disk, and may meet the damage at any later time."""
+    """Whether a node has accepted the disk that this fault damaged.
+
+    The node may then find the damage, and exit, at any later time.
+    """
     is_on: bool = True
-    """A flap is off while its node is connected, and a strobe while its clock is back."""
+    """Whether a fault that alternates is in its harmful phase.
+
+    It is False while a `Flap` has connected its node again, and while a `ClockStrobe` has set the
+    clock back.
+    """
     _ended: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -46,7 +53,7 @@ class Injected:
         return self.ended_ns is None
 
     def took_effect(self) -> None:
-        """Correct the beginning of a fault that has needed some time to take effect."""
+        """Move the fault's start time to now, because it needed some time to take effect."""
         self.began_ns = self.ended_ns or time.monotonic_ns()
 
     def end(self) -> None:
@@ -55,7 +62,7 @@ class Injected:
         self._ended.set()
 
     async def outlasts(self, ms: int) -> bool:
-        """Wait this long, or until the fault ends; returns whether it is still in force."""
+        """Wait for `ms` or until the fault ends, and return whether the fault is still in force."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ms / 1000):
                 await self._ended.wait()
@@ -77,7 +84,7 @@ class ActiveFaults:
         return list(self._in_force)
 
     def add(self, fault: f.Fault) -> Injected:
-        """Note a fault that takes effect now, and end the faults that it ends."""
+        """Record a fault that takes effect now, and end the faults that it ends."""
         for each in self.in_force:
             if _ends(fault, each.fault):
                 each.end()
@@ -97,7 +104,7 @@ class ActiveFaults:
 
     @contextlib.contextmanager
     def playing(self, fault: f.Fault) -> Iterator[Injected]:
-        """Note a fault that is in force until the block ends, or until the vault is healed."""
+        """Record a fault as in force until the `with` block ends or the vault is healed."""
         added = self.add(fault)
         try:
             yield added
@@ -105,7 +112,7 @@ class ActiveFaults:
             added.end()
 
     def of_node(self, node: int) -> list[Injected]:
-        """The faults in force that name this node alone."""
+        """Return the faults in force whose only target is this node."""
         return [each for each in self.in_force if f.node_of(each.fault) == node]
 
     def of_kind(self, kind: type[_Fault], node: int | None = None) -> list[_Fault]:
@@ -118,11 +125,11 @@ class ActiveFaults:
         return next(reversed(self.of_kind(kind, node)), None)
 
     def delay_ms(self, kind: type[f.DiskSlow | f.HsmSlow | f.LookupSlow], node: int) -> int:
-        """The delay of a node's device, or 0."""
+        """Return the delay that faults of this kind add to a node's disk, HSM or lookups, or 0."""
         return max((each.ms for each in self.of_kind(kind, node)), default=0)
 
     def end_of_node(self, node: int, *lasting: f.Lasts) -> None:
-        """End those faults of a node that last this long."""
+        """End the node's faults whose lifetime, such as `Lasts.UNTIL_START`, is in `lasting`."""
         for each in self.of_node(node):
             if each.fault.lasts in lasting:
                 each.end()
@@ -134,7 +141,7 @@ class ActiveFaults:
                 each.end()
 
     def node_replaced(self, old: int, members: Collection[int]) -> None:
-        """End the faults that concerned only a former member."""
+        """End the faults of the replaced node `old`, and partitions that now separate nobody."""
         self.end_of_node(old, f.Lasts.UNTIL_START, f.Lasts.UNTIL_ENDED)
         for each in self.in_force:
             fault = each.fault
@@ -142,13 +149,19 @@ class ActiveFaults:
                 each.end()
 
     def node_starts(self, node: int) -> None:
-        """End the faults that belonged to the node's last process, or kept the node down."""
+        """Record that a node starts, which ends the faults that kept it down.
+
+        It also ends the faults that affected only the node's previous process.
+        """
         self.end_of_node(node, f.Lasts.UNTIL_START, f.Lasts.UNTIL_EXIT)
 
     def cuts(
         self, members: Collection[int], alone: Collection[int] = ()
     ) -> frozenset[tuple[int, int]]:
-        """The directions that are cut or touch a node of `alone`, as (sender, receiver)."""
+        """Return the (sender, receiver) pairs whose traffic the faults in force block.
+
+        The nodes in `alone` also count as cut off from all others.
+        """
         one_way = {(each.sender, each.receiver) for each in self.of_kind(f.Cut)}
         cut_off = {*alone, *(each.node for each in self.of_kind(f.Flap))}
         splits = [f.placed(each.sides, members) for each in self.of_kind(f.Partition)]
@@ -161,7 +174,7 @@ class ActiveFaults:
         )
 
     def leaves_quorum(self, members: Collection[int], dead: Collection[int]) -> bool:
-        """Whether some node can still talk with enough others for a majority."""
+        """Whether some working node can still reach enough others to form a majority."""
         unavailable = {
             f.node_of(each.fault)
             for each in self.in_force
@@ -176,7 +189,10 @@ class ActiveFaults:
         )
 
     def cause_of_exit(self, node: int, code: int, started_ns: int) -> str:
-        """The fault that explains why a process of the node, started then, has just exited."""
+        """Return the kind of fault that explains a node's exit, or an empty string.
+
+        `started_ns` is the time at which the process that has just exited was started.
+        """
         since_ns = max(started_ns, time.monotonic_ns() - EXIT_NS)
         for each in reversed(self.injected):
             is_cause = each.is_latent or each.ended_ns is None or each.ended_ns > since_ns
@@ -185,7 +201,10 @@ class ActiveFaults:
         return ""
 
     def steps(self, fault: f.Flap | f.RestartLoop | f.ClockStrobe) -> Generator[Injected]:
-        """Play a fault that repeats. At each step, the caller acts and then waits `every_ms`."""
+        """Yield once for each step of a fault that repeats, while the fault is in force.
+
+        At each step, the caller acts and then waits for the fault's `every_ms`.
+        """
         states = (True,) if isinstance(fault, f.RestartLoop) else (True, False)
         with self.playing(fault) as played:
             for played.is_on in states * fault.times:
@@ -193,7 +212,11 @@ class ActiveFaults:
                     yield played
 
     async def flap(self, fault: f.Flap, set_links: Callable[[], Awaitable[None]]) -> str:
-        """Play a flap. The driver's `set_links` must put `cuts` into effect."""
+        """Cut a node off and reconnect it repeatedly, and return a description of what was done.
+
+        `set_links` is called after each change, and must block exactly the links that `cuts`
+        returns.
+        """
         rounds = 0
         try:
             with contextlib.closing(self.steps(fault)) as steps:
@@ -206,13 +229,13 @@ class ActiveFaults:
         return f"disconnected {rounds} times"
 
     async def restart_loop(
-        self, fault: f.RestartLoop, turn: asyncio.Lock, restart: Callable[[], Awaitable[object]]
+        self, fault: f.RestartLoop, lock: asyncio.Lock, restart: Callable[[], Awaitable[object]]
     ) -> str:
-        """Play a restart loop."""
+        """Restart a node repeatedly, as the fault says, and hold `lock` during each restart."""
         restarts = 0
         with contextlib.closing(self.steps(fault)) as steps:
             for loop in steps:
-                async with turn:
+                async with lock:
                     if self.may_restart(loop, fault.node):
                         await restart()
                         restarts += 1
@@ -220,7 +243,10 @@ class ActiveFaults:
         return f"killed and started {restarts} times"
 
     def may_restart(self, loop: Injected, node: int) -> bool:
-        """A restart loop leaves out the rounds that would undo a later kill or pause."""
+        """Whether the restart loop may restart the node now.
+
+        It may not if the loop has ended, or if a restart would undo a later kill or pause.
+        """
         found = self.of_node(node)
         return loop in found and not any(
             each.fault.lasts in (f.Lasts.UNTIL_START, f.Lasts.UNTIL_EXIT)

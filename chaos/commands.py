@@ -1,4 +1,4 @@
-"""The commands of a test for a running vault: faults, questions about the vault, and a load."""
+"""The commands with which a test injects faults, queries a running vault, and runs a load."""
 
 from __future__ import annotations
 
@@ -34,17 +34,22 @@ class Commands:
         driver: it must be started before the first command.
         is_ours: False for a vault that somebody else has set up. Such a vault may have warnings
             that no healing ends, such as an issuer that cannot be reached.
+        has_sign_in_limits: whether the tenant limits the guesses of each sign-in. Such limits
+            would block the users of a load.
     """
 
-    def __init__(self, driver: CommandedDriver, *, is_ours: bool = True) -> None:
+    def __init__(
+        self, driver: CommandedDriver, *, is_ours: bool = True, has_sign_in_limits: bool = False
+    ) -> None:
         self.driver = driver
         self._is_ours = is_ours
+        self._has_sign_in_limits = has_sign_in_limits
         self._trail_scope: TrailScope | None = None
         self._load: Load | None = None
 
     @property
     def is_reusable(self) -> bool:
-        """Whether healing gives back the vault that was there at first."""
+        """Whether no fault has changed the vault permanently, so that healing restores it fully."""
         return not any(each.fault.is_permanent for each in self.driver.faults.injected)
 
     async def ignore_earlier_audit_lines(self) -> None:
@@ -92,7 +97,10 @@ class Commands:
             await asyncio.sleep(POLL_S)
 
     async def until_healthy(self) -> str:
-        """Wait until all nodes are ready and the vault can lose any two; returns its headline."""
+        """Wait until all nodes are ready and the vault can lose any two of them.
+
+        Return the headline of the vault's status.
+        """
 
         def is_healthy(seen: Overview) -> bool:
             is_whole = seen.failures_tolerated == f.MAX_UNAVAILABLE and all(
@@ -105,7 +113,11 @@ class Commands:
         return (await self._until(is_healthy, "the vault is not healthy")).headline
 
     async def leader(self, words: Sequence[str]) -> int | None:
-        """A read names the account's shard, and succeeds only if that has a working leader."""
+        """Return the node that leads the shard of the account named in `words`.
+
+        The shard comes from a read of the account, which succeeds only if the shard has a working
+        leader.
+        """
         from chaos.clients.client import Client, Endpoints  # noqa: PLC0415 - slow to import
         from chaos.history import OperationHistory  # noqa: PLC0415
         from node.api.tokens import MAX_SUB_BYTES  # noqa: PLC0415
@@ -127,6 +139,8 @@ class Commands:
         """Run the clients of a chaos run during `block`, heal the vault, and judge them."""
         from chaos.load import Load  # noqa: PLC0415 - the demo starts faster without it
 
+        if self._has_sign_in_limits:
+            raise InputError("the users of a load do not sign in: leave out the sign-in limits")
         if self._load is not None:
             raise InputError("a load is running already, and a vault takes one at a time")
         self._load = Load(self.driver, self._trail_scope)

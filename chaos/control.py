@@ -44,7 +44,7 @@ class Control:
 
     @contextlib.asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
-        """Take commands until the block ends, and then cancel those that still run."""
+        """Take commands until the `with` block ends, and then cancel those that still run."""
         tasks: set[asyncio.Task[None]] = set()
 
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

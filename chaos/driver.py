@@ -1,7 +1,7 @@
 """The interface between a chaos run and the cluster it runs on (processes or containers).
 
-A driver knows nothing of schedules and rules. It names the needs of faults that it cannot meet; a
-schedule with such a fault is refused before anything starts.
+A driver knows nothing of schedules and rules. It says which faults it cannot apply, and a schedule
+with such a fault is refused before anything starts.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ class DriverError(Exception):
 
 
 class NotDoneError(DriverError):
-    """Another fault has prevented this one: its node is down, or has not obeyed an operator."""
+    """A fault was not applied, because its node is down or did not obey an operator's command.
+
+    The cause is another fault that is in force.
+    """
 
 
 class NodePausedError(NotDoneError):
@@ -45,7 +48,7 @@ class NodePausedError(NotDoneError):
 
 
 class Death(Struct, frozen=True):
-    """A node ended, but not by our kill."""
+    """The exit of a node that the driver did not kill."""
 
     t_ns: int
     """Monotonic time, as in the history."""
@@ -146,7 +149,7 @@ class CommandedDriver(Driver, Protocol):
         ...
 
     async def notice_changes(self) -> None:
-        """Take over what somebody else has done to the nodes."""
+        """Update the driver's view after somebody else has started or changed nodes."""
         ...
 
     def require(self, fault: Fault) -> None:
@@ -159,15 +162,18 @@ class CommandedDriver(Driver, Protocol):
 
 
 @contextlib.asynccontextmanager
-async def in_turn(turn: asyncio.Lock) -> AsyncIterator[None]:
-    """Take a node's turn, but only after a healing that was asked for at the same moment."""
-    await asyncio.sleep(0)  # The healing asks for the turns in tasks, which start one step later.
-    async with turn:
+async def lock_after_healing(lock: asyncio.Lock) -> AsyncIterator[None]:
+    """Hold a node's lock, but let a healing that began at the same moment acquire it first."""
+    await asyncio.sleep(0)  # The healing acquires the locks in tasks, which start one step later.
+    async with lock:
         yield
 
 
 def unsupported(unmet: Mapping[Need, str]) -> dict[str, str]:
-    """The reason for each kind of fault that has one of these needs. The first need counts."""
+    """Map each kind of fault that has an unmet need to the reason why it is unmet.
+
+    If a kind has several such needs, the first one in `unmet` gives the reason.
+    """
     found: dict[str, str] = {}
     for need, reason in unmet.items():
         found = {tag(kind): reason for kind in KINDS if kind.needs & need} | found
@@ -197,7 +203,7 @@ def refuse_unless_possible(driver: Driver, schedule: Schedule) -> None:
 
 
 def refuse_unless_supported(driver: Refusing, fault: Fault) -> None:
-    """Check one fault; raises FaultRefusedError."""
+    """Raise FaultRefusedError if the driver does not support this fault."""
     for refusal in refusals(driver, [tag(type(fault))]):
         raise FaultRefusedError(refusal)
 

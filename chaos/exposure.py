@@ -1,6 +1,6 @@
-"""Which calls of a load have met which fault (pure).
+"""Counts the calls of a load that each fault has affected, without any I/O.
 
-A fault that no call has met proves nothing, however well the run ends.
+A fault that has affected no call proves nothing, however well the run ends.
 """
 
 from __future__ import annotations
@@ -19,9 +19,12 @@ if TYPE_CHECKING:
     from chaos.history import Event
 
 MET_NS: Final = 500_000_000
-"""A call that has waited this long during a fault has met it, even if it ends later."""
+"""A call counts as affected by a fault if it was open for this long while the fault was in force.
+
+A shorter call counts if the fault was in force throughout.
+"""
 LONGEST_NS: Final = 60_000_000_000
-"""No call takes this long, and neither does the start of a node."""
+"""An upper bound for the duration of a call, and for the start of a node."""
 
 
 @dataclass(frozen=True)
@@ -44,7 +47,10 @@ class Exposure:
 
 
 def calls_between(history: Sequence[Event], begin_ns: int, end_ns: int) -> list[Call]:
-    """The calls that began in this time. One that is still open counts as lost at its end."""
+    """Return the calls that began in this period.
+
+    A call that is still open at the end of the period counts as lost.
+    """
     first, last = (
         bisect_left(history, at, key=lambda each: each.t_ns) for at in (begin_ns, end_ns)
     )
@@ -62,10 +68,10 @@ def calls_between(history: Sequence[Event], begin_ns: int, end_ns: int) -> list[
 def exposure(
     injected: Injected, calls: Sequence[Call], nodes: Collection[int], during: tuple[int, int]
 ) -> Exposure:
-    """How the calls to these nodes, in the order of their beginning, have met a fault.
+    """Return when a fault was in force within `during`, and how many calls it affected.
 
-    A node that was down counts as unavailable until it answers again, but at most until `during`
-    ends.
+    `calls` must be sorted by their start times. A node that was down counts as unavailable until it
+    answers again, but at most until `during` ends.
     """
     affected = _affected(injected.fault, nodes)
     began_ns, ended_ns = max(injected.began_ns, during[0]), injected.ended_ns or during[1]

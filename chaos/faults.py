@@ -79,7 +79,10 @@ class Kind(Struct, frozen=True, forbid_unknown_fields=True, tag_field="fault"):
     lasts: ClassVar[Lasts]
     needs: ClassVar[Need] = Need.NOTHING
     ends: ClassVar[tuple[str, ...]] = ()
-    """The earlier faults that it ends or replaces. If it has a node, only that node's end."""
+    """The names of the earlier faults that this kind ends or replaces.
+
+    A fault that names a node ends only the faults of that node.
+    """
     makes_node_unavailable: ClassVar[bool] = False
     """Whether the quorum cannot count on the node meanwhile."""
     is_permanent: ClassVar[bool] = False
@@ -92,7 +95,10 @@ class Kind(Struct, frozen=True, forbid_unknown_fields=True, tag_field="fault"):
 
     @property
     def is_neutral(self) -> bool:
-        """Whether its numbers are the normal ones, so that it only ends an earlier fault."""
+        """Whether the fault's values are those of a healthy vault, such as a delay of 0.
+
+        Such a fault only ends an earlier one.
+        """
         return False
 
 
@@ -186,7 +192,7 @@ class Partition(Kind, tag="partition", frozen=True):
 
     @property
     def is_neutral(self) -> bool:
-        """A single side connects all nodes again."""
+        """Whether the partition has a single side, and so connects all nodes again."""
         return len(self.sides) == 1
 
 
@@ -223,7 +229,7 @@ class Unplug(Kind, tag="unplug", frozen=True):
 
 
 class Plug(Kind, tag="plug", frozen=True):
-    """Restore that interface, with the same address."""
+    """Restore the network interface that `unplug` has removed, with the same address."""
 
     node: NodeId
 
@@ -256,7 +262,7 @@ class SlowWire(Kind, tag="slow-wire", frozen=True):
 
 
 class _SlowPart(Kind, frozen=True):
-    """A part of one node that takes `ms` longer."""
+    """The base of the faults that slow one part of a node, such as its disk, by `ms`."""
 
     node: NodeId
     ms: int
@@ -292,7 +298,7 @@ class DiskSlow(_SlowPart, tag="disk-slow", frozen=True):
 
     @property
     def exits(self) -> tuple[int, ...]:
-        """A node exits if its disk hangs, but it must bear a disk that is only slow."""
+        """The allowed exit codes: a node may exit if its disk hangs, but not if it is only slow."""
         return (EXIT_FATAL,) if self.ms >= HANGING_SYNC_MS else ()
 
 
@@ -307,12 +313,12 @@ class DiskFull(Kind, tag="disk-full", frozen=True):
 
     @property
     def exits(self) -> tuple[int, ...]:
-        """A commit may fail before the node has noticed that space is short."""
+        """The allowed exit codes: a commit may fail before the node notices the full disk."""
         return (EXIT_FATAL,)
 
 
 class DiskFreed(Kind, tag="disk-freed", frozen=True):
-    """Free that space again, and start the node if it has exited."""
+    """Free the space that `disk-full` has filled, and start the node if it has exited."""
 
     node: NodeId
 
@@ -332,7 +338,7 @@ class DiskFails(Kind, tag="disk-fails", frozen=True):
 
     @property
     def exits(self) -> tuple[int, ...]:
-        """A failed commit ends the node."""
+        """The allowed exit codes: a failed commit ends the node."""
         return (EXIT_FATAL,)
 
 
@@ -356,7 +362,7 @@ class DiskCopied(Kind, tag="disk-copied", frozen=True):
 
 
 class DiskRestored(Kind, tag="disk-restored", frozen=True):
-    """Kill the node, and start it from that copy, which it must refuse."""
+    """Kill the node, and start it from the copy made by `disk-copied`, which it must refuse."""
 
     node: NodeId
 
@@ -367,7 +373,10 @@ class DiskRestored(Kind, tag="disk-restored", frozen=True):
 
     @property
     def exits(self) -> tuple[int, ...]:
-        """The node notices the old disk at its start, or later from its peers."""
+        """The allowed exit codes: the node refuses the old disk at its start, or later.
+
+        It does so later if its peers reveal that the disk is old.
+        """
         return (EXIT_CONFLICT, EXIT_FATAL)
 
 
@@ -384,7 +393,7 @@ class ByteFlipped(Kind, tag="byte-flipped", frozen=True):
 
     @property
     def exits(self) -> tuple[int, ...]:
-        """The node notices the byte at its start, or when it reads it."""
+        """The allowed exit codes: the node finds the damage at its start, or in a later read."""
         return (EXIT_UNEXPECTED, EXIT_CONFLICT, EXIT_FATAL)
 
 
@@ -399,12 +408,12 @@ class HsmGone(Kind, tag="hsm-gone", frozen=True):
 
     @property
     def exits(self) -> tuple[int, ...]:
-        """A node that starts meanwhile finds no token."""
+        """The allowed exit codes: a node that starts meanwhile finds no HSM token, and exits."""
         return (EXIT_CONFIGURATION,)
 
 
 class HsmBack(Kind, tag="hsm-back", frozen=True):
-    """Give the token back."""
+    """Give the node its HSM token back."""
 
     node: NodeId
 
@@ -550,8 +559,11 @@ NOT_SIMULATED: Final = tuple(
     for each in KINDS
     if each.needs & (Need.SIGNALS | Need.INTERFACE | Need.LOOKUP_LIBRARY | Need.LOOP_DISK)
 )
-"""The simulator has no processes to stop, no network interfaces and no host names. Each of its
-kills is a power cut."""
+"""The kinds of faults that the simulator cannot apply.
+
+It has no processes to stop, no network interfaces and no host names. It needs no `PowerCut`,
+because each of its kills is one.
+"""
 
 
 class Planned(Struct, frozen=True, forbid_unknown_fields=True):
@@ -566,10 +578,10 @@ Schedule = tuple[Planned, ...]
 
 
 def placed(sides: Iterable[Iterable[int]], members: Iterable[int]) -> tuple[frozenset[int], ...]:
-    """The sides of a partition among the current members, largest first.
+    """Return the sides of a partition, largest first, with every current member on a side.
 
-    Members that no side names are on the largest: a replacement may have come earlier or later than
-    the schedule assumed.
+    Members that no side names join the largest side. There can be such members because a
+    replacement may have come earlier or later than the schedule assumed.
     """
     named = sorted(map(frozenset, sides), key=len, reverse=True)
     everybody = frozenset(members)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-Op = Literal["register", "activate", "attempt", "prove", "observe", "delete"]
+Op = Literal["register", "activate", "attempt", "prove", "observe", "delete", "undo"]
 Phase = Literal["invoke", "ok", "fail", "info"]
 
 
@@ -36,7 +36,10 @@ class Seen(Struct, frozen=True, omit_defaults=True):
 
 
 class Event(Struct, frozen=True, omit_defaults=True):
-    """One event; unknown fields are left out. Ids as in the API (base64url)."""
+    """One step in a client's history: a request that is about to be sent, or its outcome.
+
+    Fields whose values are not known are left out. Ids are in base64url, as in the API.
+    """
 
     t_ns: int
     client: int
@@ -57,11 +60,15 @@ class Event(Struct, frozen=True, omit_defaults=True):
     pending: str | None = None
     """For `observe`: the pending registration; empty if there is none."""
     wrapped: str = ""
-    """The name of the wrapped key that was registered or released."""
+    """A hash that identifies the wrapped key which was registered, or which the vault returned."""
     forged: bool = False
     """For an invoke: the signature is wrong, so the request must fail."""
     activates: bool = False
     """For `register`: the request includes the activation."""
+    final: bool = False
+    """For `delete`: the request asks for a final deletion."""
+    hidden: str | None = None
+    """For `observe` with a token that may undo: the hidden registration; empty if there is none."""
 
 
 ANSWER_FIELDS = (
@@ -104,7 +111,7 @@ class Reply:
         return self.status == 0 or bool(self.body.get("retryable", False))
 
     def phase(self, op: Op) -> Phase:
-        """Whether the operation was done."""
+        """Return `ok` if the operation was done, `fail` if not, and `info` if that is unknown."""
         if self.ok:
             return "ok"
         if not self.sent or op == "observe":
@@ -114,12 +121,14 @@ class Reply:
         return "fail" if 400 <= self.status < 500 else "info"
 
     def facts(self, op: Op) -> dict[str, Any]:
-        """The fields of the answer's event."""
+        """Return the values from this reply that are stored in its event in the history."""
         body = self.body
         known: dict[str, Any] = {name: body[name] for name in ANSWER_FIELDS if name in body}
         known |= {"charged": self.charged, "code": self.code}
         if op == "observe" and self.ok:
             known["pending"] = (body["pending"] or {}).get("registration_id", "")
+        if "undone" in body:
+            known["hidden"] = body.get("deleted", {}).get("registration_id", "")
         if "wrapped_key" in body:
             known["wrapped"] = wrapped_name(b64u_decode(body["wrapped_key"]))
         if "receipt" in body:
@@ -128,7 +137,7 @@ class Reply:
 
 
 def wrapped_name(wrapped: bytes) -> str:
-    """The name of a wrapped key in the history."""
+    """Return a short hash of a wrapped key, which stands for that key in the history."""
     return hashlib.sha256(wrapped).hexdigest()[:32]
 
 
@@ -139,7 +148,7 @@ class OperationHistory:
         self.events: list[Event] = []
 
     def add(self, event: Event) -> None:
-        """Append."""
+        """Append an event to the history."""
         self.events.append(event)
 
     @staticmethod

@@ -29,13 +29,19 @@ if TYPE_CHECKING:
     from chaos.report import RunReport
 
 LONGEST_GRACE_S: Final = 60
-"""With a longer grace, the phones of a load do not wait for their accounts to be locked."""
+"""The longest grace period for which a load's phones wait until their accounts are locked.
+
+If the vault's period is longer, they do not wait.
+"""
 PHONES: Final = 6
 LEAST_OPERATIONS: Final = 12
-"""Each phone does this many, so that even a short test checks something."""
+"""The fewest operations that each phone does, so that even a short test checks something."""
 SECOND_NS: Final = 1_000_000_000
 LEAST_FAULT_NS: Final = 5 * SECOND_NS
-"""Long enough for an election, and for calls to the new leader."""
+"""The shortest time for which a load keeps a fault in force.
+
+It is long enough for an election, and for calls to the new leader.
+"""
 LONGEST_HOLD_NS: Final = 10 * SECOND_NS
 POLL_S: Final = 0.2
 
@@ -72,9 +78,11 @@ class Load:
         self._held_ns = 0
 
     async def go(self, block: Callable[[], Awaitable[None]]) -> LoadReport:
-        """Run the clients during `block` and while its last faults are held, and judge them.
+        """Run the clients while `block` runs, and check the answers that they got.
 
-        The accounts are deleted afterwards, unless they are the evidence of a broken rule.
+        Afterwards the clients go on for a short time, until the faults that are still in force have
+        affected a call. The accounts are then deleted, unless they are the evidence of a broken
+        rule.
         """
 
         async def block_and_hold() -> None:
@@ -100,7 +108,7 @@ class Load:
         return True
 
     def _next_death_ns(self, fault: Injected) -> int | None:
-        """When the node of a fault that has ended was next taken down."""
+        """Return when the fault's node was next taken down after this fault had ended, or None."""
         later = (
             each.began_ns
             for each in self._driver.faults.injected
@@ -111,7 +119,10 @@ class Load:
         return min(later, default=None)
 
     def _longest_silence_ms(self) -> int:
-        """The longest time in which a shard served nobody, which may be too short for an outage."""
+        """Return the longest time in which some shard answered no request successfully.
+
+        That time may be too short to count as an outage.
+        """
         crowd, begin_ns, end_ns = self.run.crowd, self.run.began_ns, self.run.stopped_ns
         served = {shard: [begin_ns] for shard in crowd.shards.values()}
         for each in crowd.history.events:

@@ -81,7 +81,7 @@ def parse(
 
 
 def _fields(kind: type[msgspec.Struct], words: Sequence[str]) -> dict[str, float] | None:
-    """Return the numbers of a fault; None unless the words give each of them once."""
+    """Parse a fault's NAME=NUMBER words; None unless each field is given exactly once."""
     given, wanted = dict(word.split("=", 1) for word in words), ranges(kind)
     if given.keys() != wanted.keys() or len(given) != len(words):
         return None
@@ -94,7 +94,10 @@ def _shapes(
     members: Sequence[int],
     others: Collection[int],
 ) -> list[dict[str, object]]:
-    """Return the fields with the nodes of each fault; empty if these nodes do not fit the kind."""
+    """Parse the node numbers, and return the node fields of each fault to create.
+
+    The result is empty if this kind of fault cannot take these nodes.
+    """
     if kind is f.Partition:
         return [{"sides": _sides(nodes, members, others)}] if nodes else []
     if kind is f.Cut:
@@ -119,7 +122,7 @@ def _number(name: str, text: str, low: float, high: float) -> float:
 
 
 def _names(words: Sequence[str]) -> list[str]:
-    """Nodes are separated by spaces, commas or both."""
+    """Split the words into names of nodes, which spaces, commas or both may separate."""
     return " ".join(words).replace(",", " ").split()
 
 
@@ -135,7 +138,11 @@ def _nodes(words: Sequence[str], members: Sequence[int], others: Collection[int]
 def _sides(
     words: Sequence[str], members: Sequence[int], others: Collection[int]
 ) -> tuple[tuple[int, ...], ...]:
-    """A single side is cut off from the remaining nodes. Several sides must name every node."""
+    """Parse the sides of a partition.
+
+    If only one side is given, the remaining nodes form the other. If several sides are given, they
+    must name every node.
+    """
     if any("" in word.split(",") for word in words):
         raise InputError(
             "write each side without spaces, and no comma between sides, as in: partition 1,2 3,4,5"

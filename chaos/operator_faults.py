@@ -34,21 +34,24 @@ class Operator:
 
     Args:
         connection_file: returns the path of the connection file.
-        faults: gets each action that a node has obeyed.
+        faults: each action that a node has obeyed is recorded there as a fault.
     """
 
     def __init__(self, connection_file: Callable[[], Path], faults: ActiveFaults) -> None:
         self._connection_file = connection_file
         self._faults = faults
-        self._turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self.drained: set[int] = set()
-        """The nodes that may be drained. A node that has not answered may obey later."""
+        """The nodes that were asked to drain.
+
+        They include those that did not answer, because such a node may still obey later.
+        """
 
     async def do(self, fault: OperatorFault) -> str:
         """Do the action of this fault; returns a short description of the answer."""
         if isinstance(fault, f.Drain):
             self.drained.add(fault.node)
-        async with self._turns[fault.node]:
+        async with self._locks[fault.node]:
             seen = await asyncio.to_thread(_operate, self._connection_file(), fault)
         added = self._faults.add(fault)
         if isinstance(fault, f.Transfer):

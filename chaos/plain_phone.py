@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 
 def session_for(connection: ConnectionFile) -> PlainSession:
-    """Connections for any number of phones."""
+    """Return a pool of connections to the vault, which any number of phones can share."""
     context = trusting(authority_of(connection.arguments))
     return PlainSession(context)
 

@@ -1,7 +1,7 @@
-"""HTTPS connections for load that shares its cores with the nodes.
+"""A minimal HTTPS client, for load generators that run on the same machine as the nodes.
 
-It reads only what nodes send, HTTP/1.1 with a Content-Length, because a general client would take
-CPU time from them.
+A general client would take CPU time from the nodes. This one understands only what nodes send,
+which is HTTP/1.1 with a Content-Length.
 """
 
 from __future__ import annotations

@@ -43,9 +43,10 @@ Steps = list[tuple[int, Fault]]
 
 @dataclass(frozen=True)
 class Episode:
-    """One kind of episode.
+    """A template for one episode of a schedule, which is a fault together with its end.
 
-    `make` gets the random generator, the victims, all nodes, and the duration in milliseconds.
+    `make` returns the episode's faults with their times. It gets the random generator, the nodes to
+    hit (the victims), all nodes, and the duration in milliseconds.
     """
 
     name: str
@@ -137,7 +138,10 @@ def _disk_slow(draws: Draws, victims: list[NodeId], _: list[NodeId], hold: int) 
 
 
 def _old_image(_: Draws, victims: list[NodeId], __: list[NodeId], hold: int) -> Steps:
-    """Start a node from a copy that its HSM refuses as outdated; then restore the right disk."""
+    """Start a node from an old copy of its disk, and later from its current disk again.
+
+    The node must refuse the copy, because the stamp in its HSM is newer.
+    """
     node = victims[0]
     return [
         (0, f.DiskCopied(node)),
@@ -149,7 +153,10 @@ def _old_image(_: Draws, victims: list[NodeId], __: list[NodeId], hold: int) -> 
 
 
 def _rolled_back(_: Draws, victims: list[NodeId], __: list[NodeId], hold: int) -> Steps:
-    """Restart a node from an image of the same incarnation: only its peers can detect that."""
+    """Restart nodes from disk copies taken since their last start, and then replace them.
+
+    The HSM's stamp cannot reveal such a copy, so only the node's peers can detect it.
+    """
     return [
         *((0, f.DiskCopied(n)) for n in victims),
         *((hold, f.DiskRestored(n)) for n in victims),
@@ -193,16 +200,16 @@ def _drain(_: Draws, victims: list[NodeId], __: list[NodeId], hold: int) -> Step
 
 
 def _transfer(draws: Draws, victims: list[NodeId], _: list[NodeId], hold: int) -> Steps:
-    """Ask for the leadership of some shards, one after the other."""
+    """Transfer the leadership of some random shards to one node, one after the other."""
     times = draws.randint(1, 4)
     return [
-        (hold * turn // times, f.Transfer(victims[0], draws.randint(0, SHARDS - 1)))
-        for turn in range(times)
+        (hold * number // times, f.Transfer(victims[0], draws.randint(0, SHARDS - 1)))
+        for number in range(times)
     ]
 
 
 def kinds_of(*kinds: type) -> frozenset[str]:
-    """The names of these kinds."""
+    """Return the names that these fault classes have in schedules."""
     return frozenset(map(tag, kinds))
 
 
@@ -262,7 +269,7 @@ class _Draft:
     wire: int = 0
 
     def victims(self, draws: Draws, episode: Episode, at_ms: int) -> list[NodeId] | None:
-        """Choose the victims, or None when the episode must wait."""
+        """Choose the nodes for an episode's faults; None if the episode cannot begin yet."""
         if episode.wire and self.wire > at_ms:
             return None
         gone = [n for n, until in self.unavailable.items() if until > at_ms]
@@ -274,7 +281,11 @@ class _Draft:
     def add(
         self, episode: Episode, victims: list[NodeId], at_ms: int, steps: Steps, hold: int
     ) -> None:
-        """Add an episode; it lasts `hold`, or until its last step."""
+        """Add an episode's faults to the schedule, and mark the nodes that they hit as busy.
+
+        The nodes stay busy for at least `hold` milliseconds and until the last fault, and then for
+        a time of recovery.
+        """
         lasts = max(hold, steps[-1][0], episode.at_least_ms)
         end = at_ms + lasts + RECOVERY_MS
         for node in victims:
@@ -297,7 +308,10 @@ class _Draft:
 
 
 def made_unavailable(fault: Fault, members: Sequence[int]) -> frozenset[int] | None:
-    """The nodes that this fault takes away; None if it takes none away."""
+    """Return the nodes that this fault makes unavailable.
+
+    The result is None if the fault does not affect availability, and empty for a one-way cut.
+    """
     match fault:
         case f.Partition(sides):
             return (frozenset(members) - f.placed(sides, members)[0]) or None

@@ -26,7 +26,10 @@ if TYPE_CHECKING:
 
 CHARGES: Final = {"yes": "counted", "no": "not counted", "replayed": "already counted"}
 SHOWN_LINE: Final = 400
-"""Characters of a node's last log line; enough for the next step that it names."""
+"""The most characters of a node's last log line that a report quotes.
+
+They are enough to include the advice in an error message.
+"""
 
 
 class Done(Struct, frozen=True):
@@ -38,9 +41,12 @@ class Done(Struct, frozen=True):
     seen: str
     """What the driver observed, or why the fault failed."""
     outage_ms: int
-    """The longest outage that went on between this fault and the next, or 0."""
+    """The length of the longest outage between this fault and the next one, or 0."""
     asked_ms: int | None = None
-    """When the driver was asked for it. A disk takes seconds to fill, for example."""
+    """When the driver was asked to apply the fault.
+
+    That can be seconds before `at_ms`, for example if a disk must be filled.
+    """
 
 
 class RunReport(Struct, frozen=True):
@@ -62,7 +68,7 @@ class RunReport(Struct, frozen=True):
     """Number of answers by operation and phase."""
     codes: dict[str, int]
     charges: dict[str, int]
-    """Number of attempts by the value of `charged`."""
+    """The number of attempt requests for each value of `charged` in their answers."""
     attempts: int
     """Number of distinct attempts."""
     evaluated: int
@@ -78,7 +84,7 @@ class RunReport(Struct, frozen=True):
     audit: dict[str, int] = {}
     """Number of lines in the members' audit trails by kind; an account event counts once."""
     workers: tuple[int, ...] = ()
-    """For each seat; empty without --workers."""
+    """The number of workers of each seat. It is empty if --workers was not given."""
     calls: tuple[Call, ...] = ()
     """The calls that users made during the faults, if the scenario has any."""
     notes: tuple[str, ...] = ()
@@ -114,7 +120,7 @@ def operations(history: Iterable[Event]) -> dict[str, dict[str, int]]:
 
 
 def counted(history: Sequence[Event], testimony: Testimony) -> dict[str, object]:
-    """The counts from the history and the shares."""
+    """Return a report's counts of operations, error codes, charges, shares and proofs."""
     answers = [event for event in history if event.phase != "invoke"]
     attempts = [event for event in answers if event.op == "attempt"]
     charges = Counter(
@@ -231,7 +237,7 @@ def _exit(death: Death) -> str:
 
 
 def _unavailable(reasons: Mapping[str, str]) -> list[str]:
-    """One line for each reason, with all the faults that it rules out."""
+    """Return a line for each reason why faults are unsupported, with those faults' names."""
     names: dict[str, list[str]] = defaultdict(list)
     for name, reason in sorted(reasons.items()):
         names[reason].append(name)

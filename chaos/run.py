@@ -40,15 +40,22 @@ if TYPE_CHECKING:
     from chaos.faults import Fault, Planned, Schedule
 
 HEAL_S: Final = 120.0
-"""How long all members may take to be ready: they read their whole disk, then elect leaders."""
+"""How long all members may take to become ready after the faults have ended.
+
+They first read their whole disks, and then elect leaders.
+"""
 WAIT_FOR_NODES_S: Final = 180.0
 """How long a fault waits for nodes that start or are being replaced."""
 MAX_LATE_S: Final = 1.0
 FOLLOW_S: Final = 0.5
 SERVED_S: Final = 90.0
-"""How long every client may take for two operations after healing, without waits for a lock."""
+"""How long each client may take to finish two operations after the faults have ended.
+
+The time in which it waits for its account to be locked does not count.
+"""
 LEAST_LIMIT: Final = 6
-"""The phones keep spare guesses, so a vault must allow this many."""
+"""The lowest limit of guesses with which a run works, because the phones keep some guesses in
+reserve."""
 NO_WITNESS: Final = (
     "The checks of the key shares did not run, because the nodes keep no witness file: at most the"
     " limit of guesses is evaluated (I1), none without a charge (I2), none after a lock (I3), and"
@@ -71,13 +78,20 @@ class RunPlan:
     limit: int
     grace_s: int = 5
     careful: bool = False
-    """Never take away a third node, even if starts take longer than planned."""
+    """Whether to postpone a fault that would make a third node unavailable.
+
+    That is needed if nodes take longer to start than the schedule assumes.
+    """
     workers: tuple[int, ...] = ()
     demand: progress.Demand = field(default_factory=progress.Demand)
     notes: tuple[str, ...] = ()
     """Which faults of a scenario were replaced by gentler ones, and why."""
     account_prefix: str = ""
-    """Not empty if others use the vault too. The shares for their accounts are only counted."""
+    """The prefix of the run's account names.
+
+    It is set if others use the vault too. The shares for their accounts are then only counted, and
+    not compared with the history.
+    """
     least_operations: int = 0
     """The run goes on until each phone has done this many."""
     trail_scope: TrailScope = field(default_factory=TrailScope)
@@ -86,7 +100,11 @@ class RunPlan:
 
     @property
     def measures_slowness(self) -> bool:
-        """Whether users meet slow parts, which the crowd at its usual pace would overload."""
+        """Whether the run measures users' calls while a disk, an HSM or a link is slow.
+
+        The run's phones and probes then send fewer requests, because their usual rate would
+        overload such a vault.
+        """
         slow = any(isinstance(each.fault, DiskSlow | HsmSlow | LinkSlow) for each in self.schedule)
         return slow and self.demand.per_second > 0
 
@@ -155,7 +173,11 @@ class Run:
         return cls(driver, plan, say)
 
     async def go(self, until: Callable[[], Awaitable[None]] | None = None) -> RunReport:
-        """Do the run and return the report. After the schedule, the load goes on during `until`."""
+        """Play the schedule under load, heal the vault, run the checks, and return the report.
+
+        If `until` is given, it is awaited between the schedule and the healing, while the clients
+        keep working.
+        """
         async with self.crowd as crowd:
             await self._without_faults(self.users.prepare())
             await crowd.start()
@@ -190,18 +212,18 @@ class Run:
     async def _play(self, began: int) -> None:
         """Apply every fault at its time, until the load ends.
 
-        If the plan is careful, a fault that would take away a third node waits, and all later ones
-        too.
+        If the plan sets `careful`, a fault waits while it would make a third node unavailable. All
+        later faults are delayed by the same time.
         """
-        late = 0
+        delay_ns = 0
         async with asyncio.TaskGroup() as group:
             group.create_task(self.users.play())
             for planned in self._plan.schedule:
-                await _until(began + planned.at_ms * MS + late)
+                await _until(began + planned.at_ms * MS + delay_ns)
                 if self._plan.careful:
-                    late += await self._wait_for_nodes(planned)
+                    delay_ns += await self._wait_for_nodes(planned)
                 group.create_task(self._one(planned))
-            await _until(began + int(self._plan.seconds * 1000) * MS + late)
+            await _until(began + int(self._plan.seconds * 1000) * MS + delay_ns)
 
     async def _wait_for_nodes(self, planned: Planned) -> int:
         """Wait until the fault would leave enough nodes available; returns the wait in ns."""
@@ -247,7 +269,10 @@ class Run:
         return seen
 
     async def _keep_nodes_current(self) -> None:
-        """An operator may replace a node or the authority without a fault of ours."""
+        """Refresh the list of nodes and the trusted CAs regularly, until cancelled.
+
+        An operator may replace a node or the CA outside the run's schedule.
+        """
         while True:
             await asyncio.sleep(FOLLOW_S)
             self._update_nodes()
@@ -260,7 +285,10 @@ class Run:
         self.crowd.use_nodes({each["node"]: each["url"] for each in found["endpoints"]})
 
     async def _heal(self) -> float:
-        """End all faults and check liveness; returns the seconds until all members were ready."""
+        """End all faults, and check that every member becomes ready and every client is served.
+
+        Return the seconds that the healing took.
+        """
         began = time.monotonic()
         try:
             await self._driver.heal(HEAL_S)
@@ -394,6 +422,7 @@ class Run:
         return timeline_of(
             [event for event in self.crowd.history.events if event.client < FINAL_FROM],
             readers=range(PROBES_FROM, FINAL_FROM),
+            one_shard_each=True,
             names=self._names,
             begin_ns=self.began_ns,
             end_ns=self.stopped_ns,

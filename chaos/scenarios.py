@@ -39,7 +39,10 @@ class Scenario(Struct, frozen=True):
     demand: Demand = Demand()
 
     def without_power_cuts(self) -> Schedule:
-        """Its schedule with kills in their place, for a machine that cannot discard writes."""
+        """Return the schedule with a `Kill` in place of each `PowerCut`.
+
+        It is for a machine that cannot discard unsynced writes.
+        """
         return tuple(
             Planned(each.at_ms, f.Kill(fault.node)) if isinstance(fault, f.PowerCut) else each
             for each in self.schedule
@@ -48,7 +51,7 @@ class Scenario(Struct, frozen=True):
 
 
 def _at(*steps: tuple[float, Fault | Iterable[Fault]]) -> Schedule:
-    """Seconds and faults as a sorted schedule."""
+    """Build a schedule, sorted by time, from pairs of a time in seconds and one or more faults."""
     planned: list[Planned] = []
     for seconds, what in steps:
         each = (what,) if isinstance(what, f.Fault) else tuple(what)
@@ -61,7 +64,7 @@ def _cuts_from(node: NodeId) -> tuple[Fault, ...]:
 
 
 def _slow(name: str, story: str, must_hold: str, case: Case) -> Scenario:
-    """One case of the sweep of slow parts."""
+    """Build a scenario from one case of `chaos.slow_parts`."""
     return Scenario(name, story, must_hold, END_MS // 1000, case.schedule, LIGHT)
 
 

@@ -1,8 +1,10 @@
 """Encrypts the seed of the proof key and the backup key, under OPAQUE's export_key.
 
-Byte layouts and labels: client.md, The boxes. The vault keeps both and
-can open neither (I11). The SDK seals in the core. This second implementation serves the programs
-that check a vault or a client, which must not share the core's mistakes.
+The section "The boxes" of docs/protocol/client.md defines the byte layouts and labels. The vault
+stores both ciphertexts, and can decrypt neither (I11).
+
+The SDK encrypts them in its Rust core. This second implementation serves the programs that check a
+vault or a client, which must not share the core's mistakes.
 """
 
 from __future__ import annotations

@@ -15,12 +15,19 @@ from cluster.types import NodeId
 
 BEGIN_MS: Final = 3_000
 KILL_MS: Final = BEGIN_MS + 10_000
-"""Nodes die after the slowness has begun, so that the slow nodes must elect a leader."""
+"""The time at which nodes are killed.
+
+It is after the slowness has begun, so that the slow nodes must elect a leader.
+"""
 END_MS: Final = BEGIN_MS + 2 * TIME_LIMIT_MS
 FLAP_MS: Final = 4_000
 """A flapping part is slow for this long, and then fast for as long."""
 LEADERS: Final = (1, 2, 5)
-"""By shard. Node 1, which is always slow, both leads and follows. Node 5 is among those to die."""
+"""The leader of each shard at the start.
+
+Node 1, which is always slow, is thus both a leader and a follower. Node 5 is the first to be
+killed.
+"""
 
 
 class Part(NamedTuple):
@@ -29,7 +36,7 @@ class Part(NamedTuple):
     fault: type[f.DiskSlow | f.HsmSlow | f.LinkSlow | f.LookupSlow]
     degrees_ms: tuple[int, ...]
     tolerated_ms: int
-    """Up to this degree, calls must succeed even if every quorum has a slow node."""
+    """The largest delay at which calls must still succeed, even if every quorum has a slow node."""
 
 
 PARTS: Final = {
@@ -41,7 +48,10 @@ PARTS: Final = {
 
 
 class Case(NamedTuple):
-    """One case of the sweep. The first nodes are the slow ones, and the last ones die."""
+    """One combination of a slow part, its delay, and the numbers of slow and dead nodes.
+
+    The nodes with the lowest ids are the slow ones, and those with the highest are killed.
+    """
 
     part: str
     ms: int
@@ -60,12 +70,12 @@ class Case(NamedTuple):
 
     @property
     def schedule(self) -> f.Schedule:
-        """The faults, up to the healing."""
+        """Return the timed faults of this case; the last step ends them all and heals the vault."""
         slow = [NodeId(1 + place) for place in range(self.slow)]
         steps = [f.Planned(0, f.Transfer(NodeId(n), shard)) for shard, n in enumerate(LEADERS)]
         changes = range(BEGIN_MS, END_MS, FLAP_MS) if self.flapping else [BEGIN_MS]
-        for (turn, at_ms), node in product(enumerate(changes), slow):
-            steps.append(f.Planned(at_ms, PARTS[self.part].fault(node, 0 if turn % 2 else self.ms)))
+        for (step, at_ms), node in product(enumerate(changes), slow):
+            steps.append(f.Planned(at_ms, PARTS[self.part].fault(node, 0 if step % 2 else self.ms)))
         steps += [f.Planned(KILL_MS, f.Kill(NodeId(5 - place))) for place in range(self.dead)]
         if self.part == "lookup":  # A new link needs a lookup, and a new process knows no address.
             steps += [f.Planned(KILL_MS, f.ResetLinks(node)) for node in slow]

@@ -1,11 +1,11 @@
-"""What clients saw over time: the state of each node, each call's wait, and the outages (pure).
+"""What clients saw over time: the state of each node, the duration of calls, and the outages.
 
 All of it comes from the history, so it needs no access to the nodes. *Readers* are the clients
 that each read at one node again and again. A *call* is a request of another client with its
 retries.
 
-An *outage* is a period in which three nodes fail reads, or in which no login succeeds while calls
-keep failing at three other nodes. Every report takes its outages from here.
+An *outage* is a period in which three nodes fail reads of the same shard, or in which no login
+succeeds while calls keep failing at three other nodes. Every report takes its outages from here.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class NodeSpan(Span, frozen=True):
 
 
 class Lane(Struct, frozen=True):
-    """The states of one node, in order."""
+    """One node's row in the timeline: the periods in which it served or failed, in order."""
 
     node: int
     dc: str
@@ -92,14 +92,17 @@ class _Request(NodeSpan, frozen=True):
     node: int
     shard: int | None
     is_login: bool
-    """Whether a guess was evaluated, which takes the log and three HSMs."""
+    """Whether the vault evaluated a guess, which needs both the Raft log and three HSMs."""
     content: tuple[str, str, str]
-    """The same in all requests of a call."""
+    """The values that identify a call. They are the same in all retries of that call."""
     is_open: bool
 
 
 def service_of(*, ok: bool, code: str) -> Service:
-    """What an answer says about its node. A node that reports a locked account is serving."""
+    """Classify an answer as serving, refusing or no answer.
+
+    An error about the record, such as a locked account, counts as serving.
+    """
     if ok or code in ABOUT_THE_RECORD:
         return "serving"
     return "no answer" if code in NO_ANSWER else "refusing"
@@ -109,25 +112,34 @@ def timeline_of(
     history: Sequence[Event],
     *,
     readers: Container[int],
+    one_shard_each: bool = False,
     names: Mapping[int, str],
     begin_ns: int,
     end_ns: int,
 ) -> Timeline:
-    """Summarize the requests that began between these times; `names` has each node's location."""
+    """Summarize the requests that began between these times; `names` has each node's location.
+
+    `one_shard_each` says that every node has a reader for each shard. Otherwise a failed read
+    counts for all shards.
+    """
     length_ms = (end_ns - begin_ns) // MS
     clients = _requests(history, begin_ns, end_ns)
     reads: dict[int, list[NodeSpan]] = defaultdict(list)
+    reads_of_shard: dict[int | None, dict[int, list[NodeSpan]]] = defaultdict(dict)
     calls: list[list[_Request]] = []
     for client, made in clients.items():
         if client in readers:
-            reads[made[0].node] += _states(made, length_ms)
+            node, shard = made[0].node, made[0].shard if one_shard_each else None
+            reads_of_shard[shard][node] = _states(made, length_ms)
+            reads[node] += reads_of_shard[shard][node]
         else:
             calls += _calls(made)
     lanes = tuple(Lane(node, names.get(node, ""), _worst(reads[node])) for node in sorted(reads))
     of_users = sorted((x for each in calls for x in each), key=lambda each: each.end_ms)
     by_shard = groupby(sorted(of_users, key=lambda x: str(x.shard)), key=lambda x: x.shard)
     groups = (of_users, *(list(requests) for _, requests in by_shard))
-    outages = _merged([*_without_quorum(lanes), *(x for g in groups for x in _stuck(g, lanes))])
+    unread = (x for each in reads_of_shard.values() for x in _without_quorum(each))
+    outages = _merged([*unread, *(x for g in groups for x in _stuck(g, lanes))])
     return Timeline(
         length_ms,
         lanes,
@@ -162,7 +174,10 @@ def _requests(history: Sequence[Event], begin_ns: int, end_ns: int) -> dict[int,
 
 
 def _states(reads: Sequence[_Request], length_ms: int) -> list[NodeSpan]:
-    """A failure lasts from the sending of a read that failed until a read has been answered."""
+    """Return the periods in which one reader found its node serving or failing.
+
+    A failure begins when a read that fails is sent, and ends when a read is answered.
+    """
     ended = [each for each in reads if not each.is_open]
     times = [each.end_ms if each.state == "serving" else each.begin_ms for each in ended]
     periods = pairwise([*times, length_ms])
@@ -170,7 +185,10 @@ def _states(reads: Sequence[_Request], length_ms: int) -> list[NodeSpan]:
 
 
 def _overlaps(spans: Iterable[NodeSpan]) -> Iterator[tuple[int, int, Mapping[Service, int]]]:
-    """Cut time wherever a span begins or ends, and count the spans of each state in each piece."""
+    """Split the timeline wherever a span begins or ends.
+
+    Yield the begin and end of each piece, and how many spans of each state cover it.
+    """
     edges = sorted(x for s in spans for x in ((s.begin_ms, 1, s.state), (s.end_ms, -1, s.state)))
     counts: dict[Service, int] = defaultdict(int)
     for (begin_ms, change, state), (end_ms, _, _) in pairwise(edges):
@@ -180,7 +198,10 @@ def _overlaps(spans: Iterable[NodeSpan]) -> Iterator[tuple[int, int, Mapping[Ser
 
 
 def _worst(spans: Iterable[NodeSpan]) -> tuple[NodeSpan, ...]:
-    """Combine the readers of a node, which may read different shards."""
+    """Merge the periods of a node's readers, taking the worst state at each moment.
+
+    The readers may read different shards.
+    """
     order: tuple[Service, ...] = ("no answer", "refusing", "serving")
     pieces = [
         NodeSpan(begin_ms, end_ms, next(state for state in order if counts[state]))
@@ -190,11 +211,14 @@ def _worst(spans: Iterable[NodeSpan]) -> tuple[NodeSpan, ...]:
     return tuple(replace(run[0], end_ms=run[-1].end_ms) for run in runs)
 
 
-def _without_quorum(lanes: Sequence[Lane]) -> Iterator[Span]:
-    """At the start, a node whose first read has not ended does not count as failed."""
-    for begin_ms, end_ms, counts in _overlaps(span for lane in lanes for span in lane.spans):
+def _without_quorum(reads: Mapping[int, Sequence[NodeSpan]]) -> Iterator[Span]:
+    """Yield the periods in which the reads failed at too many nodes for a quorum.
+
+    A node whose first read has not ended yet does not count as failed.
+    """
+    for begin_ms, end_ms, counts in _overlaps(span for spans in reads.values() for span in spans):
         failed = counts["refusing"] + counts["no answer"]
-        if counts["serving"] < QUORUM and failed >= min(QUORUM, len(lanes)):
+        if counts["serving"] < QUORUM and failed >= min(QUORUM, len(reads)):
             yield Span(begin_ms, end_ms)
 
 
@@ -208,11 +232,11 @@ def _calls(made: Sequence[_Request]) -> list[list[_Request]]:
 
 
 def _stuck(requests: Iterable[_Request], lanes: Sequence[Lane]) -> Iterator[Span]:
-    """The outages that reads do not show, as when three HSMs are gone or slow.
+    """Yield the outages that reads do not show, as when three HSMs are gone or slow.
 
-    The requests are in the order of their ends. A failure counts until its client is served or
-    anybody logs in. One at a node that fails reads too does not count, because another node would
-    have served the call.
+    `requests` must be sorted by their end times. A failed request counts until its client is
+    served, or until anybody logs in. It does not count if its node fails reads too, because another
+    node would have served the call.
     """
     by_node = {lane.node: lane.spans for lane in lanes}
     failed: dict[tuple[int, int], int] = {}  # since when a client has failed at a node

@@ -22,9 +22,15 @@ if TYPE_CHECKING:
     from node.audit.lines import Line
 
 FOLLOW_S: Final = 30.0
-"""Far less than it takes to replace all nodes that have an event."""
+"""The interval at which new audit lines are read during a run.
+
+It is far shorter than the time that it takes to replace all nodes that have an event.
+"""
 COMPLETE_S: Final = 60.0
-"""The last wrong guess reaches the trails after 10 s."""
+"""How long to wait until the trails are complete.
+
+The last wrong guess appears in them only after 10 s.
+"""
 POLL_S: Final = 2.0
 
 
@@ -33,13 +39,19 @@ class TrailScope:
     """Which lines of a vault's trails are judged, and who may have signed them."""
 
     after: Mapping[int, int] = field(default_factory=dict)
-    """For each node, the last line that is not judged."""
+    """For each node, the number of the last line to ignore. Only later lines are checked."""
     authorities: set[x509.Certificate] = field(default_factory=set)
-    """All that the connection file has trusted since then, because a rotation removes some."""
+    """Every CA that the connection file has trusted since the scope began.
+
+    They are collected because a rotation removes the old CA from that file.
+    """
 
     @classmethod
     def from_now(cls, connection: Path) -> TrailScope:
-        """Leave out the lines that exist; raises AdminError. Blocks."""
+        """Return a scope that ignores the audit lines that the nodes have written so far.
+
+        It blocks while it asks each node, and raises AdminError if a request fails.
+        """
         client = AdminClient.from_connection(connection)
         after = {node: checkpoint(client, node) for node in client.nodes}
         return cls(after, set(client.authorities))
@@ -53,7 +65,10 @@ class Trails:
         self._scope = scope
         self._read = dict(scope.after)
         self.earlier: list[Line] = []
-        """Lines that were read during the run; a node that is replaced loses its trail."""
+        """The lines that were read during the run.
+
+        They are kept because a node that is replaced loses its trail.
+        """
         self.exported: list[bytes] = []
         """The members' trails after the run."""
 
@@ -91,24 +106,27 @@ class Trails:
                     self._read[node] = lines[-1].seq
 
     def export(self, beyond: Mapping[int, int]) -> list[str]:
-        """Export the trails once they reach these log indices; return what is wrong. Blocks."""
+        """Export and verify the trails, and return the violations. It blocks.
+
+        It first waits until the trails reach the log index that `beyond` gives for each shard.
+        """
         deadline = time.monotonic() + COMPLETE_S
         while True:
-            late = self._export()
+            incomplete = self._export()
             verifier = Verifier([*self._scope.authorities])
             for data in self.exported:
                 verifier.add("export", data)
             for chain in verifier.chains.values():  # The lines that were left out are not missing.
                 chain.pruned = max(chain.pruned, self._scope.after.get(chain.first.node, 0))
-            late += [
+            incomplete += [
                 f"{chain.name} has the events of shard {shard} only up to entry {index}"
                 for chain in verifier.chains.values()
                 for shard, index in enumerate(chain.through)
                 if index < beyond.get(shard, 0)
             ]
-            if not late or time.monotonic() > deadline:
+            if not incomplete or time.monotonic() > deadline:
                 errors = [each.text for each in verifier.finish() if each.level != "note"]
-                return [f"trail (audit): {each}" for each in late + errors]
+                return [f"trail (audit): {each}" for each in incomplete + errors]
             time.sleep(POLL_S)
 
     def _export(self) -> list[str]:

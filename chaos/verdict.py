@@ -21,14 +21,19 @@ if TYPE_CHECKING:
     from chaos.witness import Testimony
 
 AGREE_S: Final = 60.0
-"""Hashes are exchanged every 10 s; within this time all nodes must report the same index."""
+"""How long to wait until all nodes report a state hash for the same log index.
+
+The nodes exchange hashes every 10 s.
+"""
 POLL_S: Final = 0.5
 SIGNS: Final = ("Traceback (most recent call last)", "was never retrieved", "InvariantError")
 """Text that must not be in the log of a node."""
 
 
 async def states_after(driver: Driver, beyond: Mapping[int, int]) -> tuple[list[NodeState], str]:
-    """The state hashes of all nodes at a common index of every shard, and what is missing.
+    """Wait until all nodes report a state hash for the same index of each shard.
+
+    Return the hashes, and a description of what is still missing, which is empty on success.
 
     Args:
         driver: a healed vault without load.
@@ -53,13 +58,15 @@ async def states_after(driver: Driver, beyond: Mapping[int, int]) -> tuple[list[
                 now.setdefault(shard, set()).add(index)
                 state = NodeState(node, shard, index, group.hash)
                 seen[node, shard, index] = state
-        late = [s for s, points in now.items() if len(points) > 1 or min(points) < beyond.get(s, 0)]
-        if complete and not late and not doubts:
+        lagging = [
+            s for s, points in now.items() if len(points) > 1 or min(points) < beyond.get(s, 0)
+        ]
+        if complete and not lagging and not doubts:
             return list(seen.values()), ""
         if time.monotonic() > deadline:
-            if late:
+            if lagging:
                 doubts.append(
-                    f"shards {sorted(late)} are behind: the nodes hashed the indexes {now},"
+                    f"shards {sorted(lagging)} are behind: the nodes hashed the indexes {now},"
                     f" and all must have hashed the same one, at least {beyond}"
                 )
             return list(seen.values()), "; ".join(doubts)
@@ -103,7 +110,7 @@ def of_nodes(deaths: Iterable[Death], logs: Mapping[int, Path]) -> list[str]:
 
 
 def internal_errors(history: Iterable[Event]) -> list[str]:
-    """Answers that report an internal error of a node."""
+    """Return a violation for each answer in which a node reported an internal error."""
     return [
         f"node {event.node} answered `internal` to {event.op} of {event.account}"
         for event in history

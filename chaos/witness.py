@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class WitnessedAttempt:
-    """One attempt; ids in hex."""
+    """Identifies an attempt in the nodes' logs of shares. Its ids are in hex."""
 
     registration_id: str
     era: int
@@ -28,7 +28,7 @@ class WitnessedAttempt:
 
 @dataclass(frozen=True)
 class Testimony:
-    """The lines of all nodes of a run."""
+    """What the nodes of a run logged: shares given or refused, and evaluations combined."""
 
     given: Mapping[WitnessedAttempt, frozenset[int]]
     """Attempt → seats that gave a share."""
@@ -39,7 +39,10 @@ class Testimony:
     """Registration → its record."""
 
     def evaluated(self, threshold: int = 3) -> dict[tuple[str, int], set[str]]:
-        """(registration, era) → attempts with shares of `threshold` seats."""
+        """Return the attempts that got shares of at least `threshold` seats.
+
+        They are grouped by registration and era.
+        """
         found: dict[tuple[str, int], set[str]] = defaultdict(set)
         for attempt, seats in self.given.items():
             if len(seats) >= threshold:
@@ -71,7 +74,7 @@ def gathered(
     shares: Iterable[tuple[WitnessedAttempt, int]],
     elements: Iterable[tuple[WitnessedAttempt, str]] = (),
 ) -> Testimony:
-    """Collect (attempt, seat) and (attempt, element hash) pairs."""
+    """Build a `Testimony` from pairs of (attempt, seat) and of (attempt, evaluation's hash)."""
     given: dict[WitnessedAttempt, set[int]] = defaultdict(set)
     made: dict[WitnessedAttempt, set[str]] = defaultdict(set)
     for attempt, seat in shares:

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Install the tools for one language unless they are there, and print their folder. Programs are in its bin/.
-#   rust [TARGET]   a Rust that compiles for TARGET, which is WebAssembly by default
-#   rust-src        a Rust with the source of its standard library
+#   rust [TARGET]   a Rust that compiles for TARGET, by default WebAssembly; QUORUMVAULT_OLDER_RUST=no forbids an older one
+#   rust-src        an older Rust with the source of its standard library, for tests
 #   glibc           the C library of manylinux 2.28, as a sysroot
 #   binaryen        wasm-opt
 #   typescript      tsc, the linter biome and the bundler esbuild
@@ -52,24 +52,33 @@ from_conda() {
     echo "$folder"
 }
 
-# A standard library fits only the compiler that built it, so conda-forge's comes with its own. This is
-# its newest version for all our targets, and the `rust-version` of the crates that apps ship.
+# A standard library fits only the compiler that built it, so conda-forge's comes with its own.
+conda_rust() { from_conda "rust-$version" "rust=$version" "rust-std-$(rustc --print host-tuple)=$version" "$@"; }
+wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$(dirname "$0")/../Cargo.toml")
+is_new_enough() { printf '%s\n' "$wanted" "$1" | sort -c -t. -k1,1n -k2,2n 2>/dev/null; }
+
+# The older compilers are the newest that the tests can install. Cargo needs --ignore-rust-version for them.
 version=1.93.1
-conda_rust() { from_conda rust "rust=$version" "rust-std-$(rustc --print host-tuple)=$version" "$@"; }
 for_rust() {
-    if [ -d "$(rustc --print target-libdir --target "$1")" ]; then
-        rustc --print sysroot
-    elif has micromamba; then
-        rust=$(conda_rust)
-        if [ ! -d "$rust/lib/rustlib/$1" ] && ! (from_conda rust "rust-std-$1=$version" >/dev/null); then
-            say "trying its package for Windows, which has the same library"
-            other=$(export CONDA_SUBDIR=win-64 && from_conda rust-windows "rust-std-$1=$version")
-            ln -sfn "$other/Library/lib/rustlib/$1" "$rust/lib/rustlib/$1"
-        fi
-        echo "$rust"
+    found=$(rustc --version | cut -d' ' -f2)
+    if ! is_new_enough "$found"; then
+        lack="Rust $found is older than $wanted" step="run 'rustup update' and 'rustup target add $1'"
+    elif [ ! -d "$(rustc --print target-libdir --target "$1")" ]; then
+        lack="Rust $found cannot compile for $1 yet" step="run 'rustup target add $1'"
     else
-        fail "Rust cannot compile for $1 yet: run 'rustup target add $1', then run this again"
+        rustc --print sysroot && return
     fi
+    case "$(command -v rustc)" in */.venv/rust/*) step="delete .venv/rust, which hides rustup's Rust, $step" ;; esac
+    [ "${QUORUMVAULT_OLDER_RUST:-yes}" = yes ] && has micromamba || fail "$lack: $step, then run this again"
+    [ "$1" != wasm32-unknown-unknown ] || version=1.96.0
+    say "$lack, so this build uses Rust $version, which is only for tests. Before you ship it, $step and build it again."
+    rust=$(conda_rust)
+    if [ ! -d "$rust/lib/rustlib/$1" ] && ! (conda_rust "rust-std-$1=$version" >/dev/null); then
+        say "trying its package for Windows, which has the same library"
+        other=$(export CONDA_SUBDIR=win-64 && from_conda "rust-windows-$version" "rust-std-$1=$version")
+        ln -sfn "$other/Library/lib/rustlib/$1" "$rust/lib/rustlib/$1"
+    fi
+    echo "$rust"
 }
 
 for_glibc() {

@@ -15,7 +15,7 @@ from cluster.types import Era, Index, NodeId, RegistrationId, Seat, ShardId
 
 
 class Transferred(Struct, frozen=True):
-    """The target leads the shard."""
+    """The transfer of leadership has succeeded: the target node now leads the shard."""
 
     leader: NodeId
 
@@ -33,13 +33,16 @@ class NotVoter(Struct, frozen=True):
 
 
 class TargetNotReady(Struct, frozen=True):
-    """The target cannot lead the shard now, or should not."""
+    """The target of a leadership transfer cannot or should not lead the shard now."""
 
     reason: str
 
 
 class TimedOut(Struct, frozen=True):
-    """The target did not become the leader in time; `leader` leads now (0: unknown)."""
+    """The target of a leadership transfer did not become the leader in time.
+
+    `leader` is the present leader, or 0 if it is unknown.
+    """
 
     leader: NodeId
 
@@ -54,13 +57,18 @@ class Applied(Struct, frozen=True):
     shard: ShardId
     index: Index
     sends: int
-    """How often the command was sent to a leader; if more than once, `replayed` is unknown."""
+    """How often the command was sent to a leader. If it was sent more than once, it may have been
+    applied twice, so the status `REPLAYED` may refer to this very proposal."""
     jumped: bool
-    """A snapshot replaced entries that may have held the command: `replayed` is unknown."""
+    """Whether a snapshot replaced log entries that may have held the command. If so, it may have
+    been applied before, so the status `REPLAYED` may refer to this very proposal."""
 
 
 class NotAppended(Struct, frozen=True):
-    """Nothing was charged: the command is in no log and never will be. `busy` means 429."""
+    """The result for a command that is in no log and never will be, so nothing was charged.
+
+    If `reason` is `busy`, the client gets HTTP status 429.
+    """
 
     reason: str
 
@@ -76,34 +84,40 @@ ProposalResult = Applied | NotAppended | Unknown
 
 
 class Give(Struct, frozen=True):
-    """Compute the share, for exactly this registration and era."""
+    """The verdict that this node may compute its share, for exactly this registration and era."""
 
     registration_id: RegistrationId
     era: Era
 
 
 class Wait(Struct, frozen=True):
-    """The attempt is not charged here yet, or not durably: ask again after `watch` fires."""
+    """The verdict that the attempt's charge is not yet applied and durable on this node.
+
+    Ask again after the callback of `Host.watch` has been called.
+    """
 
 
 class LaterEra(Struct, frozen=True):
-    """The record is already in this later era."""
+    """The verdict that this node gives no share, because the record is already in a later `era`."""
 
     era: Era
 
 
 class LedgerFull(Struct, frozen=True):
-    """This node's ledger allows no more shares for this registration before a proof."""
+    """The verdict that this node has given as many shares for the registration as the limit allows.
+
+    Its ledger allows more only after the user has proved the right password.
+    """
 
 
 class NotAShareServer(Struct, frozen=True):
-    """This node gives no shares of the shard now."""
+    """The verdict that this node gives no shares for any record of the shard at present."""
 
     reason: str
 
 
 class ShareRefused(Struct, frozen=True):
-    """This attempt will never get a share."""
+    """The verdict that this node will never give a share for this attempt."""
 
     reason: str
 
@@ -112,7 +126,10 @@ ShareVerdict = Give | Wait | LaterEra | LedgerFull | NotAShareServer | ShareRefu
 
 
 class ShareServer(Struct, frozen=True):
-    """A node that gives shares of a shard: this one (rtt 0), or a peer heard within 2 s."""
+    """A node that can give shares for the records of a shard.
+
+    It is either this node, with an `rtt_ms` of 0, or a peer that was heard in the last 2 s.
+    """
 
     node_id: NodeId
     seat: Seat
@@ -148,7 +165,7 @@ class Counters(Struct):
     exhaustions: int = 0
     """Records that became exhausted while this node applied the log."""
     exhaustions_undone: int = 0
-    """Those that were proven, replaced or deleted within `EXHAUSTION_UNDONE_NS`."""
+    """Exhausted records that were proven, replaced or deleted within `EXHAUSTION_UNDONE_NS`."""
     lockouts: int = 0
     """Records that this node locked while applying the log."""
     budget_violations: int = 0
@@ -156,5 +173,5 @@ class Counters(Struct):
 
     @property
     def lasting_exhaustions(self) -> int:
-        """The records that have stayed exhausted, or may yet."""
+        """How often a record has run out of guesses, without the cases that a proof soon undid."""
         return self.exhaustions - self.exhaustions_undone

@@ -1,8 +1,9 @@
 """The supervisor of a process's long-lived work (docs/runbooks/DutyFailing.md).
 
-A duty waits for work and then takes a turn, again and again. After an unexpected error, it is
-reported and continues after a pause. A turn that takes too long is reported too. It is not
-cancelled, because it may only be slow, and a thread that it waits for cannot be stopped anyway.
+A duty waits for work and then does it, again and again; each repetition is an *iteration*. After an
+unexpected error, it is reported and continues after a pause. An iteration that takes too long is
+reported too. It is not cancelled, because it may only be slow, and a thread that it waits for
+cannot be stopped anyway.
 
 Raft and the store must not continue after an error, so their calls go through
 `cluster.host.failstop`, which ends the process.
@@ -26,22 +27,24 @@ if TYPE_CHECKING:
 FIRST_PAUSE_S: Final = 1.0
 MAX_PAUSE_S: Final = 30.0
 TURN_S: Final = 120.0
-"""The usual limit of a turn. It is twice what a name lookup and a request may take together, so a
-server that is unavailable never makes a duty look hung."""
+"""The usual time limit for one iteration of a duty. It is twice what a name lookup and a request
+may take together, so a server that is unavailable never makes a duty look hung."""
 FORGET_S: Final = 2 * MAX_PAUSE_S
-"""An error is shown until a turn succeeds, but at most this long: more work may never come."""
+"""An error is shown until an iteration succeeds, but at most this long, because more work may
+never come."""
 CHECK_S: Final = 5.0
 CATCH_UP: Final = 0.05
-"""The share of its interval by which a periodic duty may shorten a pause."""
+"""The fraction of its interval by which a periodic duty may shorten a pause to stay on schedule."""
 ALARM: Final = "the duty "
 """Each text about a duty begins with these words."""
 
 
 def until_next(interval_s: float) -> float:
-    """The pause of a periodic duty. All aim at the same moments, so an idle process wakes seldom.
+    """Return the pause before the next iteration of a periodic duty.
 
-    A duty that is late makes up only a little of that in each turn. So it takes fewer turns while
-    the process lacks CPU time, and then returns to those moments.
+    All duties aim at multiples of their interval on one clock, so an idle process seldom wakes. A
+    duty that is behind its schedule catches up only a little in each iteration. So it runs less
+    often while the process lacks CPU time, and then gradually returns to its schedule.
     """
     return interval_s - min(_loop_time() % interval_s, CATCH_UP * interval_s)
 
@@ -77,10 +80,10 @@ class Duty:
 
     Attributes:
         name: the kind of work, which becomes the label of a metric.
-        turn: does some of the work and handles the failures that it expects. It may return the
+        turn: runs one iteration and handles the failures that it expects. It may return the
             seconds to pause afterwards.
         wait: returns when there is work, however long that takes.
-        limit_s: a turn that takes longer counts as hung.
+        limit_s: an iteration that takes longer counts as hung.
         subject: tells duties of one name apart, such as a tenant's name.
 
     """
@@ -125,11 +128,12 @@ class Supervisor:
         self._report = report
         self._clock = RunningClock(_loop_time, TURN_S, CHECK_S)
         self._now = 0.0
-        """The running time at the last check."""
+        """The time on `_clock` when the duties were last checked."""
         self._deadlines: dict[Duty, float] = {}
         self._problems: dict[str, dict[Duty, _Problem]] = {}
         self._running: set[Duty] = set()
-        """The event loop itself does not keep a waiting task alive."""
+        """References to the running duties. The event loop itself does not keep a waiting task
+        alive."""
         self.errors: dict[str, int] = {}
         """The number of unexpected errors, for each name that has been started."""
 
@@ -143,7 +147,7 @@ class Supervisor:
         return duty
 
     def problems(self) -> dict[str, str]:
-        """One line for each name under which a duty fails or hangs."""
+        """Return, for each duty name that has a problem, a description of one failure or hang."""
         return {
             name: next(f"{duty} {problem.text}" for duty, problem in found.items())
             for name, found in self._problems.items()
@@ -154,9 +158,9 @@ class Supervisor:
         self._running.add(duty)
         retry_s = FIRST_PAUSE_S
         try:
-            while not duty.is_cancelled:  # a turn may swallow the cancellation
+            while not duty.is_cancelled:  # an iteration may swallow the cancellation
                 try:
-                    pause_s, retry_s = await self._take_turn(duty), FIRST_PAUSE_S
+                    pause_s, retry_s = await self._run_once(duty), FIRST_PAUSE_S
                 except (GeneratorExit, KeyboardInterrupt, SystemExit):
                     raise
                 except BaseException as error:  # includes a panic of Rust, and a cancelled future
@@ -172,7 +176,7 @@ class Supervisor:
             self._running.discard(duty)
             self._problems[duty.name].pop(duty, None)
 
-    async def _take_turn(self, duty: Duty) -> float | None:
+    async def _run_once(self, duty: Duty) -> float | None:
         if duty.wait is not None:
             await duty.wait()
         self._deadlines[duty] = self._now + duty.limit_s

@@ -1,6 +1,7 @@
 """Ends the process at once when going on could break a rule (I9).
 
-No handler runs and nothing is sent: what is not durable was never acknowledged.
+No exit handler runs and nothing more is sent. That is safe, because the node has acknowledged only
+what is already on disk.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _report: Callable[[str], None] = _print
 
 
 def report_with(report: Callable[[str], None]) -> None:
-    """Hand the last line of this process to `report` instead of stderr."""
+    """Have `end_process` pass its reason to `report` instead of writing it to stderr."""
     global _report  # noqa: PLW0603 - it belongs to the process
     _report = report
 

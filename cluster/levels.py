@@ -14,20 +14,17 @@ RESTORE_LEVEL: Final = 2
 ADDRESS_LEVEL: Final = 3
 """From this level on, the addresses of a member may change."""
 LOWEST_WRITTEN_LEVEL: Final = 5
-"""Every node that speaks a link version of this program knows this level."""
-HIGHEST_LEVEL: Final = 5
+"""The lowest format level that a node writes. Every release that can connect to this one can read
+it."""
+UNDO_LEVEL: Final = 6
+"""From this level on, a deletion can be undone."""
+HIGHEST_LEVEL: Final = 6
 LEVELS: Final = tuple(range(FIRST_LEVEL, HIGHEST_LEVEL + 1))
 
 
 def unknown_level(level: int) -> str:
-    """Return why this program refuses data of a higher level, with the next step."""
+    """Return the error text for data of a format level that is too new for this program."""
     return (
         f"the vault was finalized at level {level}, and this program knows levels up to"
         f" {HIGHEST_LEVEL}: run the release that finalized it, or a later one"
     )
-
-
-LINK_4: Final = 4
-"""The link version of release 0.9.0, which is the oldest that a node speaks."""
-LINK_5: Final = 5
-"""The newest link version. versions.md lists what only this version may carry."""

@@ -1,10 +1,10 @@
-"""The next step in every message about a node that must be replaced."""
+"""The advice that ends every error message about a node that must be replaced."""
 
 from __future__ import annotations
 
 
 def replace_node(node_id: int | None = None) -> str:
-    """What to do with a node whose data directory must never be used again."""
+    """Return the advice to replace a node whose data directory must never be used again."""
     if node_id is None:
         return (
             "replace the node with 'quorumvault member replace N --cluster DIR' (N: its id;"
@@ -17,5 +17,5 @@ def replace_node(node_id: int | None = None) -> str:
 
 
 def for_node(line: str, node_id: int) -> str:
-    """Put the id of this node into a message that was written without it."""
+    """Insert `node_id` into the advice to replace a node, if the message `line` has that advice."""
     return line.replace(replace_node(), replace_node(node_id))

@@ -81,13 +81,13 @@ class ReadView(Protocol):
 
 
 class Store(ReadView, Protocol):
-    """The read side of the store; `get` and `items` see the last durable batch."""
+    """Read access to the node's store. `get` and `items` see the last durable batch."""
 
     def take_tally(self, table: Table, prefix: bytes) -> Tally | None:
-        """The census of `packed(table, prefix)`, if the store made it when it was opened.
+        """Return the counts and hash of the rows under `prefix`, as computed on opening the store.
 
-        It is for the shards and the limit of the store's identity. There is none after a batch, the
-        second time, or if a row is not valid.
+        They assume the number of shards and the guess limit in the store's identity row. The result
+        is None once a batch was written, on a second call, or if a row is not valid.
         """
         ...
 
@@ -116,7 +116,7 @@ class Background(Protocol):
 
 
 class Clock(Protocol):
-    """Time; safety never depends on it (I10)."""
+    """The host's source of time. A wrong time never breaks a safety rule (I10)."""
 
     def monotonic_ns(self) -> int:
         """Nanoseconds since an arbitrary start."""
@@ -143,15 +143,7 @@ class Network(Protocol):
         ...
 
     def workers_of(self, peer: NodeId) -> int:
-        """The peer's number of workers, as its link last told."""
-        ...
-
-    def version_of(self, peer: NodeId) -> int:
-        """The lowest version among the links to the peer's workers; a link that is down has LINK_4.
-
-        The peer may come back with an older release. So ask in the same step of the event loop in
-        which the frame is sent: a frame never outlives the connection for which it was queued.
-        """
+        """Return the peer's number of workers, as the peer stated it when a link last came up."""
         ...
 
     def fetch_snapshot(
@@ -176,7 +168,7 @@ class Stamper(Protocol):
     """Writes the HSM stamp, one at a time."""
 
     def write(self, data: bytes, done: Callable[[bool], None]) -> None:
-        """Replace the stamp, then call `done(True)`; `done(False)`: the HSM is unavailable."""
+        """Replace the stamp, then call `done(True)`, or `done(False)` if the HSM is unavailable."""
         ...
 
 
@@ -184,7 +176,7 @@ class SnapshotWriter(Protocol):
     """A file being written."""
 
     def write(self, data: bytes, /) -> object:
-        """Append."""
+        """Append `data` to the file."""
         ...
 
     def close(self) -> None:
@@ -200,7 +192,7 @@ class SnapshotReader(Protocol):
         ...
 
     def close(self) -> None:
-        """Close."""
+        """Close the file."""
         ...
 
 
@@ -208,19 +200,19 @@ class SnapshotFiles(Protocol):
     """The snapshot directory. Peers can fetch the files whose names begin with `out-`."""
 
     def create(self, name: str) -> SnapshotWriter:
-        """A new file, replacing any other of that name."""
+        """Create a file for writing, and replace any other file of that name."""
         ...
 
     def open(self, name: str) -> SnapshotReader:
-        """Raises FileNotFoundError."""
+        """Open a file for reading; raises FileNotFoundError."""
         ...
 
     def remove(self, name: str) -> None:
-        """No error when absent."""
+        """Delete the file if it exists."""
         ...
 
     def names(self) -> Sequence[str]:
-        """Every file there, sorted."""
+        """Return the names of all files in the snapshot directory, sorted."""
         ...
 
     def free_bytes(self) -> int:
@@ -230,7 +222,7 @@ class SnapshotFiles(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """The interfaces of one host; `wake` asks its driver for a turn soon."""
+    """Everything through which one host reaches the outside. `wake` requests a turn soon."""
 
     clock: Clock
     disk: Disk

@@ -1,9 +1,9 @@
 """Computes a node's stores and stamps for a new number of workers (I4, I8; workers.md, Move).
 
-Rows of a shard are copied unchanged. Ledger totals, marks and the head of the audit trail belong to
-a whole store, so they are divided or joined. A copy for the same number of workers compacts a
-store. This module writes nothing itself. `node.startup.move` does the writing, in an order that
-survives a crash.
+Rows of a shard are copied unchanged. The ledger's totals, the peers' reported log positions and the
+record of where the audit trail ends belong to a whole store, so they are divided or joined. A copy
+for the same number of workers compacts a store. This module writes nothing itself.
+`node.startup.move` does the writing, in an order that survives a crash.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class _AuditHead(Struct):
 
 
 def newest_head(heads: Iterable[bytes | None]) -> bytes:
-    """The latest of the workers' copies of the audit trail's head; empty if none has one."""
+    """Return the newest of the workers' records of where the audit trail ends, or b"" if none."""
     return max(
         filter(None, heads),
         key=lambda head: msgspec.json.decode(head, type=_AuditHead).seq,
@@ -92,9 +92,9 @@ def regroup(sources: Stores, config: ClusterConfig, workers: int) -> Iterator[tu
 
 
 def without_applied_log(state: BootState) -> BootState:
-    """Return the state with each log cut up to its applied index, for `regroup` to copy.
+    """Return the state without the log entries that are already applied, for `regroup` to copy.
 
-    Applied entries may contain registrations that are gone from the records.
+    Those entries may contain registrations that have since been erased from the records.
     """
     groups = []
     for group in state.groups:
@@ -192,7 +192,10 @@ def _ledger(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
 
 
 def _marks(sources: Stores, owners: Sequence[int], workers: int) -> _Rows:
-    """Yield the marks of each peer, with the highest incarnation that any old worker has seen."""
+    """Yield the rows with each peer's reported log positions, divided among the new workers.
+
+    Each row gets the highest start number of the peer that any old worker has seen.
+    """
     for peer in sorted({peer for _, state in sources for peer in state.marks}):
         rows = [state.marks[peer] for _, state in sources if peer in state.marks]
         latest = max(rows, key=lambda row: row.incarnation)

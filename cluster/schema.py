@@ -62,7 +62,7 @@ class StoreIdentity(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_
 
 
 class LedgerTotals(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
-    """Row count and hash of the ledger rows in use, checked at start."""
+    """The number and the hash of the ledger's rows, which a node checks when it starts."""
 
     rows: int
     hash: bytes
@@ -81,7 +81,8 @@ class GroupRow(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_field
     voters: tuple[int, ...]
     learners: tuple[int, ...]
     slot: int
-    """Which of the two slots is in use; a snapshot is written to the other one."""
+    """Which of the shard's two key ranges (slots) holds its records. A snapshot is written to the
+    other one."""
     records: int
     hash: bytes
     revision: int = 0
@@ -109,7 +110,9 @@ decode_marks = Decoder(MarkRow).decode
 def founding_group(
     voters: tuple[int, ...], *, ledger: bool = True, index: int = FIRST_INDEX
 ) -> GroupRow:
-    """Return the row of a shard in an empty directory; see FIRST_TERM.
+    """Return the Raft state with which a shard begins in an empty data directory.
+
+    The node starts as if the entries up to `index` had been applied and cut from the log.
 
     `voters` are always the founding members. A node that joins later (with `ledger` false) is not
     among them, so it starts no election until the log or a snapshot has made it a voter.
@@ -135,17 +138,17 @@ def founding_group(
 
 
 def group_key(shard: ShardId) -> bytes:
-    """Key in `group`."""
+    """Return the key of a shard's row in the table `group`, which holds its Raft state."""
     return u16(shard)
 
 
 def log_key(shard: ShardId, index: int) -> bytes:
-    """Key in `log`."""
+    """Return the key of a shard's log entry in the table `log`."""
     return u16(shard) + u64(index)
 
 
 def log_value(term: int, kind: int, data: bytes) -> bytes:
-    """Value in `log`."""
+    """Encode a log entry as a value of the table `log`."""
     return u64(term) + u8(kind) + data
 
 
@@ -155,12 +158,16 @@ def split_log_value(value: bytes) -> tuple[int, int, bytes]:
 
 
 def record_prefix(shard: ShardId, slot: int) -> bytes:
-    """The first bytes of each key in `records` for one slot of a shard; the record id follows."""
+    """Return the prefix of the keys in `records` for one of a shard's two slots.
+
+    A *slot* is a set of records: one is in use, and the other receives snapshots. The record id
+    follows the prefix.
+    """
     return u16(shard) + u8(slot)
 
 
 def slot_range(shard: ShardId, slot: int) -> tuple[bytes, bytes]:
-    """Return the range of keys that belongs to one slot of a shard."""
+    """Return the range of store keys of one slot, which is one of a shard's two sets of records."""
     return record_prefix(shard, slot), record_prefix(shard, slot + 1)
 
 
@@ -170,9 +177,9 @@ def outbox_key(shard: int, index: int = 0, position: int = 0) -> bytes:
 
 
 def release_key(shard: int, index: int = 0, position: int = 0) -> bytes:
-    """Key of the event that a key was released. These keys come before the shard's first event.
+    """Return the store key of a `key-released` event, which says that a client got its key.
 
-    Release 0.9.0 moves and deletes such a row like any other, but never takes it for its trail.
+    These store keys sort before those of the shard's other events.
     """
     return outbox_key(shard) + u16(shard) + u64(index) + u32(position)
 
@@ -188,12 +195,12 @@ def outbox_index(key: bytes) -> int:
 
 
 def outbox_place(key: bytes) -> bytes:
-    """The end of an `outbox_key` or `release_key`, which sorts both kinds in log order."""
+    """Return the part of an event's store key that sorts all kinds of events in log order."""
     return key[-14:]
 
 
 def marks_key(node: NodeId) -> bytes:
-    """Key in `marks`."""
+    """Return the key of the row in the table `marks` with a peer's reported log positions."""
     return u64(node)
 
 

@@ -6,14 +6,19 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-REFUSED: Final = (
-    "the system refuses to start a thread; raise the limit on processes and threads "
-    "(TasksMax=, pids_limit or ulimit -u), or free some memory"
+CAUSE: Final = "the system refuses to start a thread"
+NEXT_STEP: Final = (
+    "raise the limit on processes and threads (TasksMax=, pids_limit or ulimit -u), or free some "
+    "memory"
 )
+REFUSED: Final = f"{CAUSE}; {NEXT_STEP}"
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Whether this is Python's error for a refused thread, which has no class of its own."""
+    """Whether `error` says that the system refused to start a thread.
+
+    Python has no exception class for that, so this compares the message.
+    """
     return isinstance(error, RuntimeError) and str(error) == "can't start new thread"
 
 

@@ -30,11 +30,14 @@ MAX_EPOCH: Final = MAX_COUNTER // EPOCH_SPAN - 1
 
 
 class Access(IntEnum):
-    """Whether clients get through, from the best to the worst. Nodes exchange these numbers."""
+    """How well clients can use a node or shard, from best to worst.
+
+    Nodes exchange these numbers.
+    """
 
     OPEN = 0
     HINDERED = 1
-    """Some clients may not, as under overload."""
+    """Some clients may not get through, for example under overload."""
     CLOSED = 2
 
 

@@ -23,7 +23,7 @@ def worker_of(shard: int, workers: int, total_shards: int) -> int:
 
 @dataclass(frozen=True)
 class WorkerSlot:
-    """Worker `index` of the `count` workers of a node."""
+    """Identifies one worker of a node, number `index` of `count`, and tells which shards it has."""
 
     index: int
     count: int
@@ -42,7 +42,7 @@ class WorkerSlot:
         return tuple(ShardId(shard) for shard in range(self.total_shards) if self.has(shard))
 
     def counterparts(self, count: int) -> tuple[WorkerSlot, ...]:
-        """The workers that have a shard in common with this one, on a node with `count` workers."""
+        """Return the workers of a peer with `count` workers that share a shard with this worker."""
         return _slots(self.shards[0], self.shards[-1], count, self.total_shards)
 
 

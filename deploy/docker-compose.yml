@@ -74,8 +74,10 @@ services:
       HOST_PORTS: ${QUORUMVAULT_PORTS:-1}
       LIMIT: ${QUORUMVAULT_LIMIT:-}
       MESH: ${QUORUMVAULT_NET:-172.30}.0
+      MONITOR_PORTS: ${QUORUMVAULT_MONITORING_PORTS:-1}
       PROJECT: ${COMPOSE_PROJECT_NAME}
       SHARDS: ${QUORUMVAULT_SHARDS:-}
+      UNDO_S: ${QUORUMVAULT_UNDO_S:-}
     volumes: &everything
       - ./config:/etc/quorumvault:ro
       - ceremony:/var/lib/quorumvault-ceremony
@@ -175,7 +177,7 @@ services:
     ports: ["127.0.0.1:${QUORUMVAULT_PORTS:-1}5443:8443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}5444:9443", "127.0.0.1:${QUORUMVAULT_PORTS:-1}5090:9090"]
     networks: {mesh: {ipv4_address: "${QUORUMVAULT_NET:-172.30}.0.${TWIN_ADDRESS:-15}"}, stockholm: {}}
 
-  # Has an operator's certificate and no key of the vault. It reaches the storage from Frankfurt.
+  # Has a certificate with the role backup and no key of the vault. It reaches the storage from Frankfurt.
   backup:
     <<: *service
     container_name: ${COMPOSE_PROJECT_NAME}-backup
@@ -315,7 +317,11 @@ services:
   # Pulled from a registry. tests/deploy/test_dashboards.py checks the dashboards without it.
   grafana:
     <<: *monitor
-    image: grafana/grafana:11.6.14
+    image: grafana/grafana:13.4.0
+    # Each data source that comes with Grafana runs in a process of its own.
+    mem_limit: 1g
+    memswap_limit: 1g
+    pids_limit: 512
     profiles: [grafana]
     container_name: ${COMPOSE_PROJECT_NAME}-grafana
     environment:
@@ -325,6 +331,7 @@ services:
       GF_AUTH_BASIC_ENABLED: "false" # or the API would accept admin/admin
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_PLUGINS_PREINSTALL_AUTO_UPDATE: "false" # on a read-only file system, an update stops the data source
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/overview.json
     volumes:
       - ./grafana/provisioning:/etc/grafana/provisioning:ro

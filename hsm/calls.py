@@ -30,7 +30,8 @@ Template: TypeAlias = "Mapping[Attribute, int | str | bytes]"
 PAUSE_FIRST_S: Final = 0.002
 PAUSE_MOST_S: Final = 0.2
 MAX_ATTRIBUTE_BYTES: Final = 8192
-"""Twice the largest stamp."""
+"""The largest attribute value that is read from the HSM. It is twice the size of the largest
+stamp."""
 _HANDLES_PER_CALL: Final = 64
 
 
@@ -60,7 +61,10 @@ def _pack(template: Template) -> tuple[ctypes.Array[_TypedValue], c_ulong]:
 
 
 class Calls:
-    """Use it on the module's thread. All methods raise HsmUnavailable or HsmRefused."""
+    """The PKCS#11 calls of one session, to be made only on the module's thread.
+
+    All methods raise HsmUnavailable or HsmRefused.
+    """
 
     def __init__(self, module: Module, session: int, manufacturer: str) -> None:
         self._module = module
@@ -153,9 +157,9 @@ class Calls:
         return Handle(out.value)
 
     def read_back(self, read: Callable[[], _T]) -> _T:
-        """Call `read`, and repeat it after a failure until STUCK_S after the last creation.
+        """Call `read`, and retry it on failure if an object was created less than STUCK_S ago.
 
-        A cluster like AWS CloudHSM may send a call to an HSM that lacks the new object so far.
+        A cluster like AWS CloudHSM may send a call to an HSM that does not have the new object yet.
         """
         for _ in self._pauses(self._fresh_until):
             try:
@@ -191,8 +195,9 @@ class Calls:
     def signer(self) -> Callable[[Handle, bytes], bytes]:
         """Return a function that computes HMAC-SHA-512: (key, message) → 64 bytes.
 
-        Beside a busy event loop, getting the GIL back takes milliseconds. But a call that hangs
-        with it stops the whole node, so only a module that runs in this process keeps it.
+        The function holds the GIL if the module computes within this process, because regaining the
+        GIL from a busy event loop takes milliseconds. With any other module it does not, because a
+        call that hangs while holding the GIL would stop the whole node.
         """
         hold_lock = self._module.in_process
         sign_init = self._module.function("C_SignInit", hold_lock=hold_lock)
@@ -237,14 +242,17 @@ class Calls:
         return code
 
     def _tries(self, function: str) -> Iterator[bool]:
-        """Like `_pauses`, but raise HsmUnavailable after STUCK_S."""
+        """Yield once for each try, like `_pauses`, and raise HsmUnavailable after STUCK_S."""
         yield from self._pauses(self._clock.now() + STUCK_S)
         raise HsmUnavailable(
             f"{function} has failed for {STUCK_S:.0f} s: the device is busy or faulty"
         )
 
     def _pauses(self, deadline: float) -> Iterator[bool]:
-        """Yield False, then True after each of ever longer pauses."""
+        """Yield once for each try until `deadline`, with ever longer pauses in between.
+
+        The value is False for the first try, and True for each repetition.
+        """
         pause_s = PAUSE_FIRST_S
         yield False
         while self._clock.now() + pause_s < deadline:

@@ -46,9 +46,11 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 HEALTH_EVERY_S: Final = 1.0
-"""Shorter than the 2 s for which other nodes count this one as a share server (crypto.md, HSM)."""
+"""The interval between health checks. It is shorter than the 2 s for which other nodes count this
+one as a share server (crypto.md, HSM)."""
 CHECKS_AT_ONCE: Final = 3
-"""Any check shows a lost token or session, so only the loss of a single key is noticed later."""
+"""The most checks in one round. Every check detects a lost token or session, so only the loss of a
+single key can go unnoticed until a later round."""
 HEALTH_SHARE: Final = 0.1
 """The part of a device's time that health checks may take."""
 REOPEN_FIRST_S: Final = 0.05
@@ -93,14 +95,17 @@ class Hsm:
         self._reason = "not opened yet"
         self._refusal: HsmRefused | None = None
         self._stamp_failed = False
-        """The last stamp was not written, so the device is not healthy until it takes one."""
+        """Whether the last stamp could not be written. The device counts as unhealthy until one is
+        written."""
         self._is_open = False
-        """The token was verified and has not failed since. It may still be on probation."""
+        """Whether the token was verified and has not failed since. It may still be on probation
+        after an earlier failure."""
         self._probation = Probation()
         self._last_failure = ""
         self._closed = False
         self._timer = 0
-        """The number of the latest scheduled check; earlier ones do nothing."""
+        """The number of the most recently scheduled check. A check with an earlier number does
+        nothing when it runs."""
         self._next_health_check = 0
         self._backoff_s = REOPEN_FIRST_S
         self._module: Module | None = None
@@ -136,7 +141,8 @@ class Hsm:
     def healthy(self) -> bool:
         """Whether session, device and keys were good at the last check, and no call hangs.
 
-        `on_health` does not report a hanging call, because it blocks that thread.
+        The callbacks of `on_health` do not learn of a hanging call, because they run on the thread
+        that it blocks.
         """
         return self._healthy and self._stuck_s < STUCK_S
 
@@ -162,7 +168,7 @@ class Hsm:
         self._listeners.append(callback)
 
     def take_repairs(self) -> list[str]:
-        """Return a line for each repair of the token since the last call."""
+        """Return a message for each repair of the token's files since the last call."""
         repairs = [] if self._module is None else self._module.repairs
         return [repairs.pop() for _ in range(len(repairs))]
 
@@ -176,22 +182,28 @@ class Hsm:
 
     @property
     def record_key(self) -> bytes:
-        """K_record, 32 bytes; available while the HSM is unavailable. Raises HsmClosed."""
+        """Return K_record, the 32-byte key from which record ids and account hashes are computed.
+
+        It is kept in memory, so this works while the HSM is unavailable. Raises HsmClosed.
+        """
         return self._known_keys().record_key
 
     @property
     def ake_seed(self) -> bytes:
-        """PRF(identity, "ake-key")[:32], seed of the OPAQUE server key pair. Raises HsmClosed."""
+        """Return the 32-byte seed of the vault's OPAQUE server key pair. Raises HsmClosed."""
         return self._known_keys().ake_seed
 
     @property
     def backup_key(self) -> bytes:
-        """K_backup, 32 bytes, equal on all nodes. Raises HsmClosed."""
+        """Return K_backup, the 32-byte key that seals vault backups. Raises HsmClosed.
+
+        All nodes have the same one.
+        """
         return self._known_keys().backup_key
 
     @property
     def state_key(self) -> bytes:
-        """K_state of this node, 32 bytes. Raises HsmClosed."""
+        """Return K_state, the 32-byte key for the MACs in this node's store. Raises HsmClosed."""
         return self._known_keys().state_key
 
     @property
@@ -214,11 +226,11 @@ class Hsm:
     async def subset_prfs(self, registration_id: bytes) -> list[tuple[bytes, bytes]]:
         """Return the seat's part of the OPRF key for a registration, as `threshold_share` takes it.
 
-        That is a list of (A as ascending seat bytes, PRF(oprf/A, "oprf-subset", registration_id)).
+        Each key `oprf/A` belongs to a set A of seats. The list has one pair for each such key that
+        this seat holds: (A as ascending seat bytes, PRF(oprf/A, "oprf-subset", registration_id)).
 
         Raises:
             HsmUnavailable, HsmBusy: try again later. HsmClosed.
-
         """
         return await self._ask(
             "subset_prfs",
@@ -228,7 +240,10 @@ class Hsm:
     async def seal(
         self, record_id: bytes, registration_id: bytes, contents: SealedContents
     ) -> bytes:
-        """Seal; the result is equal on every node. Raises HsmUnavailable, HsmBusy, HsmClosed."""
+        """Encrypt the secret parts of a registration. Every node gets the same bytes.
+
+        Raises HsmUnavailable, HsmBusy, HsmClosed.
+        """
         return await self._ask(
             "seal",
             lambda token, keys: requests.seal(token, keys, record_id, registration_id, contents),
@@ -237,12 +252,11 @@ class Hsm:
     async def unseal(
         self, record_id: bytes, registration_id: bytes, sealed: bytes
     ) -> SealedContents:
-        """Return what `seal` was given.
+        """Decrypt a sealed registration, and return its secret parts.
 
         Raises:
             SealBroken: altered, or of another record, registration, sealing key or cluster.
             HsmUnavailable, HsmBusy: try again later. HsmClosed.
-
         """
         return await self._ask(
             "unseal",
@@ -273,11 +287,10 @@ class Hsm:
         return self.call(partial(stamps.read, label=self._stamp_label))
 
     def call(self, work: Callable[[OpenToken], _T]) -> _T:
-        """Run `work` on the token; blocks, so it is only for a start.
+        """Run `work` on the token. This blocks, so use it only while the node starts.
 
         Raises:
             HsmUnavailable, HsmClosed.
-
         """
 
         def run() -> _T:
@@ -321,7 +334,7 @@ class Hsm:
             raise self._unavailable() from None
 
     def _session(self) -> tuple[OpenToken, SeatKeys]:
-        """Return the token for a request."""
+        """Return the open token and the seat's keys, or raise HsmUnavailable."""
         if self._closed:
             raise HsmUnavailable("closed")
         if not self._healthy:
@@ -329,7 +342,10 @@ class Hsm:
         return self._current_token()
 
     def _current_token(self) -> tuple[OpenToken, SeatKeys]:
-        """Return the open token; open it again if the module was initialised for another token."""
+        """Return the open token.
+
+        Reopen it first if its session has ended because the library was initialised again.
+        """
         if self._token is not None and not self._token.is_current:
             try:
                 self._open(reinitialise=False)
@@ -377,7 +393,10 @@ class Hsm:
         self._is_open = True
 
     def _check_same_node(self, token: OpenToken, keys: SeatKeys) -> None:
-        """The MACs of the store use the state key with which this process began."""
+        """Raise NodeKeyChanged if the reopened token gives another state key than before.
+
+        The MACs of the open store depend on the key with which this process began.
+        """
         known = self._keys
         if known is not None and not hmac.compare_digest(known.state_key, keys.state_key):
             raise NodeKeyChanged(token.label)
@@ -405,7 +424,10 @@ class Hsm:
             self._passed(pause_s)
 
     def _passed(self, pause_s: float) -> None:
-        """The device has passed a check, which makes it healthy unless it is on probation."""
+        """Handle a passed health check, and schedule the next one.
+
+        The device counts as healthy again unless it is still on probation (`hsm.probation`).
+        """
         left_s = self._probation.ends_at - time.monotonic()
         if left_s > 0:
             rule = (
@@ -418,11 +440,11 @@ class Hsm:
             self._schedule_check(pause_s)
 
     def _check_some(self, token: OpenToken, keys: SeatKeys) -> float:
-        """Run health checks in turn, and return the pause before the next ones.
+        """Run the next few health checks, and return the pause before the following ones.
 
-        A slow device gets fewer at a time, so that no login waits for all of them, and a longer
-        pause follows. A module that runs in this process has no device to spare: if it seems slow,
-        the machine is busy.
+        A slow device gets fewer checks at a time, so that no login waits for all of them, and a
+        longer pause follows. That does not apply to a module that computes within this process: if
+        it seems slow, the machine is merely busy.
         """
         checks = health_checks(token, keys, self._seat, self._stamp_label)
         begun, spent_s = time.monotonic(), 0.0

@@ -34,7 +34,10 @@ class HsmError(Exception):
 
 @contextmanager
 def followed_by(clean_up: Callable[[], object]) -> Iterator[None]:
-    """Like `finally`, but an HsmError of `clean_up` does not replace an error of the block."""
+    """Run `clean_up` after the `with` block, as `finally` would.
+
+    If the block has raised an error, an HsmError of `clean_up` does not replace that error.
+    """
     try:
         yield
     except BaseException:
@@ -42,6 +45,14 @@ def followed_by(clean_up: Callable[[], object]) -> Iterator[None]:
             clean_up()
         raise
     clean_up()
+
+
+class Diagnosed(HsmError):
+    """An error whose `cause` and `next_step` are also shown separately, as by `doctor`."""
+
+    def __init__(self, cause: str, next_step: str) -> None:
+        self.cause, self.next_step, self.why = cause, next_step, f"{cause}: {next_step}"
+        HsmError.__init__(self, self.why)
 
 
 class ModuleMissing(HsmError):
@@ -72,7 +83,7 @@ class LoadedBeforeFork(HsmError):
         )
 
 
-class TokenMissing(HsmError):
+class TokenMissing(Diagnosed):
     """No token with the configured label and serial number is visible.
 
     `seen` has the labels of the others, or the serial numbers of those with this label.
@@ -94,10 +105,10 @@ class TokenMissing(HsmError):
             "attached, and that this user has permission to read it (for SoftHSM look at "
             "SOFTHSM2_CONF)"
         )
-        super().__init__(f"no token labelled {wanted} in {module}, which shows {shown}: {step}")
+        super().__init__(f"no token labelled {wanted} in {module}, which shows {shown}", step)
 
 
-class TokenAmbiguous(HsmError):
+class TokenAmbiguous(Diagnosed):
     """Several tokens match the settings."""
 
     def __init__(self, label: str, module: object, serials: Sequence[str]) -> None:
@@ -106,7 +117,8 @@ class TokenAmbiguous(HsmError):
             step = "remove the copy, or the second connection to the same device"
         super().__init__(
             f"more than one token labelled {label!r} in {module}, with the serial numbers "
-            f"{', '.join(map(repr, serials))}: {step}"
+            f"{', '.join(map(repr, serials))}",
+            step,
         )
 
 
@@ -124,13 +136,15 @@ class PinWrong(HsmError):
     """The PIN was refused. This process never tries it again, because tokens lock themselves."""
 
     def __init__(self, label: str, form: str = "") -> None:
-        """`form` says what a PIN must look like, if this one does not."""
+        """Build the message for a PIN that the token with this label has refused.
+
+        `form` describes the device's format for PINs, if the refused PIN does not have it.
+        """
         why = f" ({form})" if form else ""
         super().__init__(
             f"token {label!r} refused the PIN{why}; it was tried once and will not be tried again: "
             "write the correct PIN to the PIN file (hsm.pin_file, --pin-file) and restart; if the "
-            "PIN was corrected on the HSM, delete pin-refused in the node's data directory; if "
-            "version 0.1.0 took this file, add .verbatim to its name"
+            "PIN was corrected on the HSM, delete pin-refused in the node's data directory"
         )
 
 
@@ -164,11 +178,11 @@ class PinChangeUnconfirmed(HsmError):
         )
 
 
-class KeyMissing(HsmError):
+class KeyMissing(Diagnosed):
     """A key of the seat is not on the token."""
 
     def __init__(self, name: str, label: str) -> None:
-        super().__init__(f"key {name} is not on token {label!r}: {_BEFORE_PROVISIONING}")
+        super().__init__(f"key {name} is not on token {label!r}", _BEFORE_PROVISIONING)
 
 
 class KeyAmbiguous(HsmError):
@@ -182,7 +196,7 @@ class KeyAmbiguous(HsmError):
 
 
 class KeyMismatch(HsmError):
-    """A key differs from the check value in cluster.json (crypto.md, Keys)."""
+    """A key does not match its *check value*, the fingerprint that cluster.json has for it."""
 
     def __init__(self, name: str, where: str) -> None:
         super().__init__(
@@ -245,30 +259,29 @@ class HsmUnavailable(HsmError):
         self.why = why
 
 
-class HsmRefused(HsmUnavailable):
+class HsmRefused(Diagnosed, HsmUnavailable):
     """The device refuses a call of `function` until an operator acts; `code` is its answer."""
 
     def __init__(
         self, what: str, next_step: str, code: int | None = None, function: str = ""
     ) -> None:
-        self.what, self.next_step, self.code, self.function = what, next_step, code, function
-        self.why = f"the HSM refuses permanently ({what}): {next_step}"
-        HsmError.__init__(self, self.why)
+        super().__init__(f"the HSM refuses permanently ({what})", next_step)
+        self.what, self.code, self.function = what, code, function
 
 
 class ObjectGone(HsmUnavailable):
     """The device does not know an object, which another process may have destroyed."""
 
 
-class DeviceFull(HsmUnavailable):
+class DeviceFull(Diagnosed, HsmUnavailable):
     """The device has no room for another object. Another user of it may free some."""
 
     def __init__(self, what: str) -> None:
-        self.why = (
-            f"the HSM is full ({what}): delete objects that are not the vault's, or fetch the "
-            "device's audit log if that is full"
+        super().__init__(
+            f"the HSM is full ({what})",
+            "delete objects that are not the vault's, or fetch the device's audit log if that is "
+            "full",
         )
-        HsmError.__init__(self, self.why)
 
 
 class TokenDiskFull(HsmUnavailable):
@@ -282,17 +295,16 @@ class TokenDiskFull(HsmUnavailable):
         HsmError.__init__(self, self.why)
 
 
-class CallHangs(HsmUnavailable):
+class CallHangs(Diagnosed, HsmUnavailable):
     """A function of the PKCS#11 library does not return, so this process cannot use the HSM."""
 
     def __init__(self, function: str, seconds: float, waits_for: str = "") -> None:
         call = f"{function}, which waits for {waits_for}," if waits_for else function
-        self.why = (
-            f"the PKCS#11 call {call} has not returned for {seconds:.0f} s: check the device, "
-            "its network and its daemon, and that this process gets enough CPU time; restart the "
-            "node or the command if it stays so"
+        super().__init__(
+            f"the PKCS#11 call {call} has not returned for {seconds:.0f} s",
+            "check the device, its network and its daemon, and that this process gets enough CPU "
+            "time; restart the node or the command if it stays so",
         )
-        HsmError.__init__(self, self.why)
 
 
 class HsmBusy(HsmError):
@@ -303,7 +315,7 @@ class HsmBusy(HsmError):
 
 
 class HsmClosed(HsmError):
-    """Used before start() or after close()."""
+    """The HSM was used before start() or after close()."""
 
     def __init__(self) -> None:
         super().__init__("HSM is not open: call start() before, and nothing after close()")

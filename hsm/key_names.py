@@ -31,20 +31,26 @@ def check_scheme(seats: int, threshold: int) -> None:
 
 
 def subsets(seats: int, threshold: int) -> list[bytes]:
-    """Return all sets of seats-threshold+1 seats, each as ascending seat bytes."""
+    """Return the sets of seats that each hold one OPRF key, as bytes of ascending seat numbers.
+
+    These are all sets of `seats - threshold + 1` seats.
+    """
     check_scheme(seats, threshold)
     return [bytes(group) for group in combinations(range(1, seats + 1), seats - threshold + 1)]
 
 
 def held_subsets(seat: int, seats: int, threshold: int) -> list[bytes]:
-    """Return the sets that contain `seat`: six for five seats with threshold three."""
+    """Return the sets of seats whose OPRF key `seat` holds, as bytes of ascending seat numbers.
+
+    With five seats and a threshold of three, there are six.
+    """
     if not 1 <= seat <= seats:
         raise ValueError(f"seat {seat}: must be 1…{seats}")
     return [group for group in subsets(seats, threshold) if seat in group]
 
 
 def oprf_name(group: bytes) -> str:
-    """Return `oprf/124` for the seats 1, 2 and 4."""
+    """Return the name of the OPRF key of a set of seats: `oprf/124` for seats 1, 2 and 4."""
     return "oprf/" + "".join(str(seat) for seat in group)
 
 

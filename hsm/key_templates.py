@@ -1,7 +1,9 @@
-"""Chooses the type, generation mechanism and attributes of keys for a device (keeps I11).
+"""Chooses the type, generation mechanism and attributes of the secret keys in an HSM.
 
-PKCS#11 lists a device's mechanisms, but not its key types or attributes. So the mechanisms decide
-the order of the types, and templates are offered from the strictest on until one is accepted.
+PKCS#11 tells which mechanisms an HSM supports, but not which key types or attributes it accepts. So
+the supported mechanisms decide which key type is tried first. For each type, sets of attributes
+(*templates*) are tried until the HSM accepts one, beginning with the strictest. Every template
+forbids reading the key out of the HSM (rule I11 in docs/spec/rules.md).
 """
 
 from __future__ import annotations
@@ -26,7 +28,8 @@ _R = TypeVar("_R")
 CKM_SHA512_KEY_GEN: Final = 0x4007
 """Since PKCS#11 3.0."""
 CKM_NC_SHA512_HMAC_KEY_GEN: Final = 0xDE436999
-"""Of Entrust nShield, which computes no HMAC with a generic secret."""
+"""The vendor mechanism with which Entrust nShield generates an HMAC key. That HSM computes no HMAC
+with a generic secret."""
 GENERATORS: Final[dict[KeyType, tuple[int, ...]]] = {
     KeyType.GENERIC_SECRET: (Mechanism.GENERIC_SECRET_KEY_GEN,),
     KeyType.SHA512_HMAC: (
@@ -38,7 +41,8 @@ GENERATORS: Final[dict[KeyType, tuple[int, ...]]] = {
 """The mechanisms that generate each type, the preferred one first."""
 
 CIPHER_USES: Final = (Attribute.ENCRYPT, Attribute.DECRYPT, Attribute.WRAP, Attribute.UNWRAP)
-"""AWS CloudHSM refuses these for an HMAC key, even if they are false."""
+"""The attributes that let a key encrypt or wrap. AWS CloudHSM refuses them for an HMAC key, even if
+they are false."""
 PROTECTED: Final[Template] = {
     Attribute.CLASS: ObjectClass.SECRET_KEY,
     Attribute.PRIVATE: True,
@@ -48,14 +52,15 @@ PROTECTED: Final[Template] = {
     Attribute.VERIFY: False,
     Attribute.DERIVE: False,
 }
-"""Never left out."""
+"""The attributes that protect a secret key. Every variant of a key's template includes them."""
 LOCKS: Final[tuple[Template, ...]] = (
     {Attribute.MODIFIABLE: False, Attribute.COPYABLE: False},
     {Attribute.MODIFIABLE: False},  # CKA_COPYABLE is unknown before PKCS#11 2.30
     {},
 )
-"""Without these, whoever has the PIN could allow a key or its copy to derive other keys, and some
-mechanisms for deriving reveal the key."""
+"""Variants of the attributes that forbid changing or copying a key, the strictest first. Without
+them, whoever has the PIN could allow a key or its copy to derive other keys, and some mechanisms
+for deriving reveal the key."""
 
 
 def key_types(setting: KeyTypeName, mechanisms: Collection[int]) -> list[KeyType]:
@@ -78,7 +83,7 @@ def for_import(types: Iterable[KeyType]) -> Iterator[Template]:
 
 
 def for_generation(key_type: KeyType) -> Iterator[Template]:
-    """Like `for_import`, with the key's length."""
+    """Yield the templates for generating a key: those of `for_import`, with the key's length."""
     for template in for_import([key_type]):
         yield {**template, Attribute.VALUE_LEN: KEY_BYTES}
         if key_type == KeyType.SHA512_HMAC:
@@ -86,7 +91,7 @@ def for_generation(key_type: KeyType) -> Iterator[Template]:
 
 
 def locked(templates: Iterable[Template]) -> Iterator[Template]:
-    """Yield each template with each of LOCKS."""
+    """Yield each template with each variant of LOCKS, which forbid changing or copying the key."""
     return ({**template, **lock} for template in templates for lock in LOCKS)
 
 

@@ -42,7 +42,8 @@ _FAILED_TRIES: Final = (
     TokenFlag.USER_PIN_COUNT_LOW | TokenFlag.USER_PIN_FINAL_TRY | TokenFlag.USER_PIN_LOCKED
 )
 _refused_pins: Final[set[tuple[str, str, str, bytes]]] = set()
-"""(module, label, serial, PIN fingerprint) that were refused; this process never repeats them."""
+"""(module, label, serial, PIN fingerprint) of each refused login. This process never repeats
+one."""
 
 
 def log_in(module: Module, settings: HsmSettings) -> tuple[slots.Token, slots.Session]:
@@ -63,8 +64,9 @@ def log_in(module: Module, settings: HsmSettings) -> tuple[slots.Token, slots.Se
 def _one_at_a_time(module: Module, settings: HsmSettings) -> Iterator[None]:
     """Make the workers of a node log in one after the other.
 
-    Otherwise each would try a wrong PIN before the first refusal is recorded. With SoftHSM, all our
-    processes take turns anyway. With another module, the workers lock the record's folder.
+    Otherwise each would try a wrong PIN before the first refusal is recorded. With SoftHSM, the
+    locks of `softhsm_header` already ensure that. With another module, the workers lock the folder
+    in which refusals are recorded.
     """
     source = settings.pin_source
     with contextlib.ExitStack() as undo:
@@ -132,7 +134,7 @@ def _pin_wrong(token: slots.Token, pin: Pin) -> PinWrong:
 
 
 def _current_pin(settings: HsmSettings) -> Pin:
-    """Return the PIN that the file has now; the first PIN if the file cannot be read again."""
+    """Read the PIN file again. If it cannot be read, return the PIN that `settings` has."""
     if settings.pin_source is not None:
         path = settings.pin_source.file
         with contextlib.suppress(OSError, InputError):

@@ -24,7 +24,8 @@ _T = TypeVar("_T")
 
 _CKF_OS_LOCKING_OK: Final = 2
 _IN_PROCESS: Final = ("libsofthsm2.so", "libsoftokn3.so")
-"""By file name, because a proxy for a remote token may describe itself as that token's library."""
+"""The libraries that do their work inside this process. They are recognised by file name, because a
+proxy for a remote token may describe itself as that token's library."""
 
 # Positions in CK_FUNCTION_LIST, after its version (PKCS#11 2.40, pkcs11f.h).
 _POSITIONS: Final = {
@@ -97,16 +98,18 @@ class Module:
         self.init_args = init_args
         self.thread = thread
         self.in_process = path.resolve().name in _IN_PROCESS
-        """It is known to sign in this process, in microseconds, and to wait for no device."""
+        """Whether the library is known to sign inside this process, in microseconds and without
+        waiting for a device."""
         self.initializations = 0
         """Increases with each C_Initialize, which ends all earlier sessions."""
         self.sessions = 0
         """The open sessions since the last C_Initialize."""
         self.repairs: deque[str] = deque()
-        """A line for each repair of a token that no event has reported yet."""
+        """A message for each repair of a token that has not been reported as an event yet."""
         self.borrowed_from = ""
-        """The library that really has C_GetFunctionList, if this one only links it. A vendor may
-        intend that, so it only explains a missing token."""
+        """The library that really defines C_GetFunctionList, if this library only links to it. A
+        vendor may intend that, so it is not an error, and is mentioned only when a token is not
+        found."""
         self._pid = os.getpid()
         self._functions: ctypes.Array[ctypes.c_void_p]
 

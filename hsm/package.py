@@ -29,7 +29,7 @@ _NONCE_BYTES: Final = 12
 _TAG_BYTES: Final = 16
 _HEADER_BYTES: Final = len(MAGIC) + 1 + 16 + 3
 MAX_PACKAGE_BYTES: Final = 64 * 1024
-"""Real packages have less than 10 KB, even with nine seats."""
+"""The size limit of a seat package. Real packages are smaller than 10 KB, even with nine seats."""
 
 
 @dataclass(frozen=True, slots=True)

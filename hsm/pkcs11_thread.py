@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 _Task: TypeAlias = "tuple[float, int, Callable[[], None], Callable[[], None] | None]"
-"""When it is due, its place in the order of posting, the function, and its `before_pause`."""
+"""A queued task: (due time, sequence number, function, its `before_pause` callback)."""
 
 STUCK_S: Final = 3.0
 """A device that hangs or stays busy for longer counts as unavailable. An evaluation has 8 s in all
@@ -33,7 +33,8 @@ HUNG_S: Final = 30.0
 """A command or a starting node stops waiting for a call after this time. The library of a network
 HSM may need many seconds to find a device that answers."""
 LOOK_S: Final = 1.0
-"""A node asks this often whether the thread is stuck, and a command that waits for it does too."""
+"""How often a node, or a command that waits for the PKCS#11 thread, checks whether that thread is
+stuck."""
 
 
 class Pkcs11Thread:
@@ -43,7 +44,7 @@ class Pkcs11Thread:
         self._before_pause: Callable[[], None] | None = None
         self._posted: deque[_Task] = deque()
         self._wake = threading.Lock()
-        """Released to wake the thread; cheaper than a Condition."""
+        """Releasing this lock wakes the thread. That is cheaper than a Condition."""
         self._due: list[_Task] = []
         """A heap that only the thread uses."""
         self._order = itertools.count()
@@ -57,7 +58,7 @@ class Pkcs11Thread:
 
     @property
     def is_alive(self) -> bool:
-        """False in a forked child, which must start a thread of its own."""
+        """Whether the thread runs. It does not in a forked child, which must start its own."""
         return self._thread.is_alive()
 
     @property
@@ -93,7 +94,7 @@ class Pkcs11Thread:
         return CallHangs(name, seconds, waits_for) if seconds >= limit_s else None
 
     def pause(self, seconds: float) -> None:
-        """Sleep within the running function."""
+        """Sleep on the PKCS#11 thread, after calling the running function's `before_pause`."""
         if self._before_pause is not None:
             self._before_pause()
         time.sleep(seconds)
@@ -112,7 +113,7 @@ class Pkcs11Thread:
         """
         due = time.monotonic() + after_s  # one order for all, so that load cannot delay a timer
         self._posted.append((due, next(self._order), function, before_pause))
-        with contextlib.suppress(RuntimeError):  # released already
+        with contextlib.suppress(RuntimeError):  # unlocked already
             self._wake.release()
 
     def call(self, function: Callable[[], _T]) -> _T:

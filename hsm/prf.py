@@ -37,7 +37,7 @@ def check_value(key: bytes | bytearray) -> bytes:
 
 
 def backup_key(identity: bytes) -> bytes:
-    """K_backup, from the key `identity` of an opened package."""
+    """Derive K_backup, which seals vault backups, from the key `identity` of a seat package."""
     return prf(identity, BACKUP_KEY_MESSAGE)[:DERIVED_KEY_BYTES]
 
 

@@ -1,8 +1,8 @@
-"""Decides how long a device that keeps failing must pass its checks before it gets work (pure).
+"""Decides how long a device that keeps failing must pass its checks before it gets work again.
 
-A device can pass every check and still fail each request. If the node trusted it at once, it would
-look healthy to peers and operators nearly all the time. A rare failure causes no probation, because
-a fault that all devices share must not take them all out of service.
+That time is its *probation*. A device can pass every check and still fail each request. If the node
+trusted it at once, it would look healthy to peers and operators nearly all the time. A rare failure
+causes no probation, because a fault that all devices share must not take them all out of service.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ LONGEST_S: Final = 30.0
 
 
 class Probation:
-    """Each relapse doubles the probation. All times are seconds of one monotonic clock."""
+    """The probation of one device, which doubles each time the device fails again soon after it.
+
+    All times are seconds of one monotonic clock.
+    """
 
     def __init__(self) -> None:
         self.length_s = 0.0

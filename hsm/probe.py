@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from hsm.token import OpenToken
 
 SELF_TEST: Final = "self-test"
-"""The name of the key with the known answer."""
+"""The name of the test key, for which the correct HMAC is known in advance."""
 _TEST_KEY: Final = bytes(range(KEY_BYTES))
 _TEST_MESSAGE: Final = b"quorumvault known answer"
 _TEST_ANSWER: Final = bytes.fromhex(  # openssl dgst -sha512 -mac HMAC
@@ -93,7 +93,8 @@ class SeatKeys:
     """The open keys of a seat, and the derived ones that stay in memory."""
 
     oprf: tuple[tuple[bytes, Handle], ...]
-    """Pairs of a set of seats A, as ascending seat bytes, and the key of A."""
+    """The keys of the threshold OPRF. Each belongs to a set of seats, and is given as (the seats as
+    ascending bytes, the key's handle)."""
     seal: Mapping[int, Handle]
     """The sealing keys by their numbers."""
     on_token: Mapping[str, Handle]
@@ -111,10 +112,11 @@ class SeatKeys:
 
 
 def check_device(token: OpenToken, *, may_write: bool = False) -> None:
-    """Check the mechanism, random numbers and a known answer, and find the key type that works.
+    """Check the device's HMAC and random numbers, and find the key type that works.
 
-    A device without session keys needs the test key on the token, which `may_write` allows. Without
-    that, the check values of the seat's keys are its known answers.
+    The HMAC is tested with a known key and answer. A device without session keys needs that key on
+    the token, which `may_write` allows. Otherwise the test is skipped on such a device, and the
+    later comparison of the seat's keys with their check values takes its place.
 
     Raises:
         MechanismMissing, SelfTestFailed, HsmUnavailable.
@@ -143,7 +145,7 @@ def _self_test(token: OpenToken, key_type: KeyType, *, on_token: bool) -> None:
 
 
 def check_answer(answer: bytes, label: str) -> None:
-    """Raise SelfTestFailed unless `answer` is the known HMAC-SHA-512."""
+    """Raise SelfTestFailed unless the device's `answer` is the self-test's expected HMAC."""
     if not hmac.compare_digest(answer, _TEST_ANSWER):
         raise SelfTestFailed("HMAC-SHA-512 returns a wrong result", label)
 

@@ -92,7 +92,7 @@ def provision(
         settings: an initialised token without keys of the vault.
         package: the content of the seat package.
         words: exactly three of the seat's five mnemonics, or a function that asks for them. It is
-            called only after the rehearsal.
+            called only after the token has passed the test in `hsm.rehearsal`.
         cluster_id: from cluster.json; the package must match.
         seat: from cluster.json; the package must match.
         check_values: from cluster.json, by key name.
@@ -101,7 +101,7 @@ def provision(
         seats: from cluster.json.
         shards: from cluster.json.
         approve: called with K_backup after package and words were checked; it raises to refuse.
-        create_token: called after that, and only then does the rehearsal begin.
+        create_token: creates the token after `approve`. If given, the test follows it instead.
 
     Raises:
         PackageBroken, WordsWrong, KeyMismatch, AlreadyProvisioned: nothing was changed.
@@ -147,7 +147,10 @@ def provision(
 
 
 def check_package(package: bytes, cluster_id: UUID, wanted: Seat) -> None:
-    """Raise PackageBroken unless the header is that of this seat; needs no words."""
+    """Raise PackageBroken unless the package's header names this vault and seat.
+
+    The header is not encrypted, so this needs no recovery words.
+    """
     seat, seats, threshold = wanted.seat, wanted.seats, wanted.threshold
     header = read_header(package)
     if header.cluster_id != cluster_id:
@@ -201,7 +204,7 @@ def with_token(settings: HsmSettings, work: Callable[[OpenToken], _T]) -> _T:
 
 
 def _creating(settings: HsmSettings, work: Callable[[OpenToken, Created], _T]) -> _T:
-    """Like `with_token`, but an error names the objects that `work` may have left."""
+    """Like `with_token`, but an error names the objects that `work` may have left on the token."""
     created, models = Created(), []
 
     def run(token: OpenToken) -> _T:
@@ -234,7 +237,10 @@ def _require_unprovisioned(token: OpenToken) -> None:
 def _import(
     token: OpenToken, created: Created, keys: Mapping[str, bytes], seat: Seat, enrolment: bytes
 ) -> float:
-    """Return the milliseconds for an HMAC."""
+    """Import the seat's keys, generate the node key, and write the first stamp.
+
+    Returns the milliseconds that the token takes for one HMAC.
+    """
     _require_unprovisioned(token)  # Another command may have come first while words were typed.
     with created.undone_on_error(token):
         rehearsal.self_test(token, created)
@@ -248,7 +254,10 @@ def _import(
 
 
 def _destroy_all(token: OpenToken) -> int:
-    """Destroy keys before stamps: if this is interrupted, nodes still refuse the token."""
+    """Destroy the vault's keys and then its stamps, and return the number of objects.
+
+    In this order, nodes still refuse the token after an interruption.
+    """
     keys = set(token.vault_keys()) - set(token.private_objects(stamps.LABEL))
     for key in keys:
         token.destroy(key)

@@ -1,7 +1,7 @@
-"""Tries everything that a node needs of a token, before the keys of a seat are at hand.
+"""Tests a token with throwaway keys, before the real keys of a seat are decrypted.
 
-It holds as many throwaway keys as the node will have, and replaces a stamp beside them. So it
-finds a device that is too full, and needs no more room than the node.
+This *rehearsal* creates as many keys as the node will have, and then writes and replaces a stamp.
+So it finds a device that is too full, but needs no more room than the node.
 """
 
 from __future__ import annotations
@@ -31,14 +31,15 @@ STAMP: Final = f"{stamps.LABEL}/rehearsal"
 
 
 def is_throwaway(name: str) -> bool:
-    """Whether only a rehearsal creates objects of this name."""
+    """Whether this is the name of an object that exists only during a rehearsal."""
     return name in (SELF_TEST, STAMP) or name.startswith(_KEY_PREFIX)
 
 
 def rehearse(token: OpenToken, created: Created, *, imports: int, shards: int) -> float:
-    """Return the milliseconds for a stamp of so many shards; raises HsmError.
+    """Test the token with throwaway keys, and return the milliseconds that writing a stamp takes.
 
-    It begins by removing what an interrupted rehearsal has left.
+    The test imports `imports` keys, and writes a stamp of the size for `shards` shards. It begins
+    by removing what an interrupted test has left. Raises HsmError.
     """
     with created.undone_on_error(token):
         for name in sorted(filter(is_throwaway, token.key_names())):
@@ -61,14 +62,17 @@ def rehearse(token: OpenToken, created: Created, *, imports: int, shards: int) -
 
 
 def self_test(token: OpenToken, created: Created) -> None:
-    """Run `check_device`, which may need a key on the token for a moment."""
+    """Test the device's HMAC and random numbers, and remove any test key left on the token."""
     created.claim(SELF_TEST)
     check_device(token, may_write=True)
     created.remove(token, SELF_TEST)
 
 
 def _make_keys(token: OpenToken, created: Created, imports: int) -> list[str]:
-    """Import keys and generate one more, and use one of each kind as a node does."""
+    """Import `imports` throwaway keys and generate one more; return all their names.
+
+    One imported key and the generated key are then used as a node would use them.
+    """
     value = secrets.token_bytes(KEY_BYTES)
     *imported, generated = names = [f"{_KEY_PREFIX}{number}" for number in range(imports + 1)]
     for name in imported:
@@ -90,7 +94,10 @@ def _make_keys(token: OpenToken, created: Created, imports: int) -> list[str]:
 
 @contextmanager
 def _advising(token: OpenToken, rights: Mapping[str, str]) -> Iterator[None]:
-    """Name the right that a YubiHSM lacks. Other devices keep the general advice."""
+    """If a YubiHSM denies a call in the `with` block, name the missing capability in the error.
+
+    The errors of other devices keep their general advice.
+    """
     try:
         yield
     except HsmRefused as error:

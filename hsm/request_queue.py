@@ -1,12 +1,13 @@
 """Hands requests from event loops to the PKCS#11 thread, and the answers back.
 
 A hand-over between threads costs more than a request. So a loop wakes the thread once for all
-requests of one turn, and the thread wakes the loop once for all answers. Finished answers never
+requests of one round, and the thread wakes the loop once for all answers. Finished answers never
 wait for anything slow: a slow device, a stamp, or the pause for a busy device.
 
 Requests are served in the order of their arrival, but some get a head start (I14). A stamp always
-goes first, because an election waits for it. Sealing and unsealing are short, and finish calls for
-which the vault has worked already, so they overtake shares, without being able to starve them.
+goes first, because an election waits for it. Sealing and unsealing are short, and they complete
+calls on which the vault has already spent work. So they overtake requests for shares, but cannot
+starve them.
 
 There is no lock: a deque is thread-safe, and each flag is cleared before the queue is read, so a
 race can only cause a needless wake-up.
@@ -37,7 +38,8 @@ Work: TypeAlias = "Callable[[OpenToken, SeatKeys], object]"
 _Answer: TypeAlias = "tuple[asyncio.Future[Any], object, Exception | None]"
 
 MAX_WAITING: Final = 4096
-"""Bounds the memory if peers ask for more than the admission of honest nodes would let them."""
+"""The most requests in the queue. This bounds the memory if peers send more requests than honest
+nodes would admit."""
 HEAD_START_S: Final[dict[Operation, float]] = {
     "write_stamp": math.inf,
     "seal": 3.0,
@@ -62,7 +64,8 @@ class RequestQueue:
         }
         self._answers: dict[asyncio.AbstractEventLoop, list[_Answer]] = defaultdict(list)
         self._waking_loop: asyncio.AbstractEventLoop | None = None
-        """This loop will wake the thread after its current turn."""
+        """The event loop that has scheduled a wake-up of the PKCS#11 thread for the end of its
+        current iteration, if any."""
         self._posted = False
 
     def __len__(self) -> int:
@@ -79,12 +82,12 @@ class RequestQueue:
         if self._waking_loop is not loop:
             self._module.check_process()
             self._waking_loop = loop
-            loop.call_soon(self._after_turn)
+            loop.call_soon(self._after_round)
         future: asyncio.Future[_T] = loop.create_future()
         self._waiting[operation].append((future, work, time.monotonic()))
         return future
 
-    def _after_turn(self) -> None:
+    def _after_round(self) -> None:
         self._waking_loop = None
         self._post_batch()
 

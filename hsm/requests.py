@@ -26,7 +26,10 @@ Operation: TypeAlias = Literal["subset_prfs", "seal", "unseal", "write_stamp"]
 def subset_prfs(
     token: OpenToken, keys: SeatKeys, registration_id: bytes
 ) -> list[tuple[bytes, bytes]]:
-    """Compute one PRF for each set of seats with this seat in it; raises HsmUnavailable."""
+    """Compute a registration's PRF under each OPRF key of this seat; raises HsmUnavailable.
+
+    Each result is paired with the set of seats that hold its key.
+    """
     message = subset_message(registration_id)
     return [(group, token.sign(key, message)) for group, key in keys.oprf]
 

@@ -33,11 +33,13 @@ PIN_UNUSABLE: Final = {
 """The answers of C_Login if no PIN would be accepted."""
 
 BUSY: Final = {0x6: "FUNCTION_FAILED", 0x90: "OPERATION_ACTIVE"}
-"""PKCS#11 has no code for "busy". AWS CloudHSM uses these, in its SDKs 5 and 3."""
+"""The return codes that mean that the device is busy. PKCS#11 has no code for that, so these are
+the ones that AWS CloudHSM uses in its SDKs 5 and 3."""
 BUSY_READING: Final = {*BUSY, DEVICE_ERROR}
 """The answers of C_GetAttributeValue from a throttled CloudHSM (AWS's known issue ki-pkcs11-15)."""
 BUSY_CREATING: Final = {"Kryoptic Project": {*BUSY, DEVICE_MEMORY}}
-"""By manufacturer, where BUSY is not all. Kryoptic answers so while another process writes."""
+"""The codes that mean "busy" when an object is created, for manufacturers that use more than BUSY.
+Kryoptic returns DEVICE_MEMORY while another process writes."""
 _BAD_PIN: Final = {**PIN_MALFORMED, 0x1B8: "PIN_TOO_WEAK"}
 _PERMANENT: Final = {
     ARGUMENTS_BAD: "ARGUMENTS_BAD",

@@ -38,9 +38,9 @@ class SealedContents:
     record: bytes = field(repr=False)
     """OPAQUE record, 192 bytes."""
     proof_box: bytes = field(repr=False)
-    """61 bytes."""
+    """The client's encrypted key for signing proofs, 61 bytes."""
     wrapped_key: bytes = field(repr=False)
-    """1…1,024 bytes, never parsed."""
+    """The encrypted backup key, 1 to 1,024 bytes. The node never parses it."""
 
     def __post_init__(self) -> None:
         if len(self.record) != RECORD_BYTES:

@@ -44,12 +44,12 @@ class Pin:
 
 @dataclass(frozen=True, slots=True)
 class PinSource:
-    """The PIN file of a node, and the file that records that the token refused it."""
+    """The paths of a node's PIN file and of the file that records which PINs the token refused."""
 
     file: Path
     refusal_file: Path
     records_refusal: bool
-    """False: `refusal_file` is only read."""
+    """Whether a refused PIN is recorded in `refusal_file`. If false, that file is only read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,10 +66,11 @@ class HsmSettings:
     """For CK_C_INITIALIZE_ARGS.pReserved; NSS takes its configuration there."""
     key_type: KeyTypeName = "auto"
     keygen_mechanism: int | None = None
-    """Generates the node's key; None: chosen from those that the device lists."""
+    """The mechanism that generates the node's key. With None, it is chosen from those that the
+    device lists."""
     stamp_storage: StampStorage = "auto"
     """Where new stamps are written. They are always read from both places."""
     pin_source: PinSource | None = None
-    """Read at each login, and preferred to `pin`."""
+    """The PIN file. It is read at each login, and takes precedence over `pin`."""
     token_serial: str = ""
     """Chooses among several tokens with this label; empty if there is only one."""

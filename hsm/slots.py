@@ -28,7 +28,7 @@ _READ_WRITE_SESSION: Final = 0x6
 
 
 class _TokenInfo(ctypes.Structure):
-    """CK_TOKEN_INFO."""
+    """The C structure CK_TOKEN_INFO, in which a PKCS#11 library describes a token."""
 
     _fields_ = (
         ("label", ctypes.c_ubyte * LABEL_BYTES),
@@ -59,7 +59,10 @@ class Token:
         return self.serial.decode(errors="replace").strip()
 
     def has_serial(self, serial: str) -> bool:
-        """Leading zeros do not count: Yubico's library adds them to the number on the device."""
+        """Whether the token has this serial number, ignoring case and leading zeros.
+
+        Yubico's library adds such zeros to the number that is printed on the device.
+        """
         return self.serial_text.lstrip("0").lower() == serial.strip().lstrip("0").lower()
 
 
@@ -156,7 +159,7 @@ def _present(module: Module) -> list[Token]:
 
 
 def _numbers(module: Module, function: str, first: object) -> list[int]:
-    """Call a function that first says how many numbers it has, and then returns them."""
+    """Return a list of numbers from a PKCS#11 function: ask for its length, and then fetch it."""
     count = c_ulong()
     codes.check(function, module.run(function, first, None, byref(count)))
     if not count.value:

@@ -16,12 +16,13 @@ _NUMBER_BYTES: Final = 8
 _FIXED_BYTES: Final = {1: 1, 2: _NUMBER_BYTES}
 """The size of a boolean and of a number, by their kinds. Other values begin with a count."""
 _MECHANISM_SET: Final = 5
-"""This kind counts numbers, and the others count bytes."""
+"""The kind of value that is a set of mechanisms. Its length field counts numbers, whereas that of
+other kinds counts bytes."""
 _LABEL, _SERIAL, _FLAGS, _SO_PIN, _USER_PIN = range(0x8000_5349, 0x8000_534E)
 
 
 def attributes(data: bytes) -> dict[int, bytes]:
-    """Return the attributes in a file; none if it ends within one of them."""
+    """Parse a SoftHSM object file into its attributes; return none if it ends within one."""
     found: dict[int, bytes] = {}
     at = _NUMBER_BYTES
 
@@ -38,7 +39,7 @@ def attributes(data: bytes) -> dict[int, bytes]:
 
 
 def label_of_whole(header: bytes) -> str | None:
-    """Return the token's label, or None unless the header has everything that SoftHSM wrote."""
+    """Return the token's label from its header file, or None if that file is incomplete."""
     values, needed = attributes(header), {_LABEL, _SERIAL, _FLAGS, _SO_PIN}
     if int.from_bytes(values.get(_FLAGS, b"")) & TokenFlag.USER_PIN_INITIALIZED:
         needed.add(_USER_PIN)

@@ -1,4 +1,4 @@
-"""Keeps the header of a SoftHSM token through a kill, a full disk or a power failure (I9).
+"""Protects a SoftHSM token's header file against a kill, a full disk or a power failure (I9).
 
 The header has the token's label and its key, wrapped with the PINs. SoftHSM empties that file and
 writes it again at each login and each change of the PIN, and ignores a failed write. If the file
@@ -12,9 +12,10 @@ There are three locks, which are taken in this order:
 
 1. `flock` on the token directory, which also covers a token that was copied without its lock file.
    Any program may hold that one, so we wait only DIRECTORY_WAIT_S for it.
-2. `flock` on the token's `token.lock`. It makes our processes take turns even without the first.
-3. SoftHSM's own `fcntl` lock on the header, while we judge or mend it. Under this lock, the header
-   is empty for a moment during a login of any program.
+2. `flock` on the token's `token.lock`. It keeps our own processes apart even without the first
+   lock.
+3. SoftHSM's own `fcntl` lock on the header, while we check or repair it. Under this lock, the
+   header is empty for a moment during a login of any program.
 """
 
 from __future__ import annotations
@@ -45,35 +46,39 @@ if TYPE_CHECKING:
     from hsm.module import Module
 
 DIRECTORY_WAIT_S: Final = 5.0
-"""Much longer than a login, and much shorter than the time after which a call counts as hung."""
+"""How long to wait for the lock on SoftHSM's token directory. This is much longer than a login, and
+much shorter than the time after which a call counts as hung."""
 _DIRECTORY_POLL_S: Final = 0.002
-_TURN: Final = "token.lock"
-"""SoftHSM creates it with each token, and never takes a `flock`."""
+_LOCK_FILE: Final = "token.lock"
+"""The file that keeps our own processes apart. SoftHSM creates it with each token, but never takes
+a `flock` on it."""
 _UNFINISHED_COPY: Final = f"{COPY}.lock"
-"""It may still belong to root. A node never opens a file with this suffix to sync it."""
+"""The temporary name of the header's copy while it is written. The file may still belong to root
+then, so it has a suffix that nodes skip when they sync the token's files."""
 _READ_ONLY: Final = frozenset({errno.EACCES, errno.EPERM, errno.EROFS})
 
 _log: Final = logging.getLogger("quorumvault.hsm")
 
 
 class _Header(Enum):
-    """What `_settle` has found and done."""
+    """The result of checking a SoftHSM token's header file, and of repairing it if needed."""
 
     NO_COPY = auto()
     """No readable copy of this token's header lies beside it, so nothing was done."""
     INTACT = auto()
-    """It is durable now, and its copy was removed."""
+    """The header was intact. It is now durable, and its copy was removed."""
     REPAIRED = auto()
-    """It was lost, and was written again from its copy."""
+    """The header was lost, and was written again from its copy."""
     LEFT_DAMAGED = auto()
-    """No interrupted write explains its damage, so both it and its copy were left alone."""
+    """The header has damage that no interrupted write explains, so it and its copy were left
+    alone."""
 
 
 @contextmanager
 def locked(module: Module, label: str) -> Iterator[bool]:
-    """Keep our other processes from SoftHSM's headers, and repair the token with this label.
+    """Lock SoftHSM's headers against our other processes, and repair this token's if needed.
 
-    Yields whether there is such a lock.
+    Yields whether a lock was acquired.
 
     Raises:
         HsmUnavailable: the header cannot be repaired now; its copy stays.
@@ -83,8 +88,8 @@ def locked(module: Module, label: str) -> Iterator[bool]:
     with ExitStack() as undo:
         has_directory = root is not None and _lock_directory(module, root, undo)
         folders = sorted(softhsm_sync.token_folders(module.path))
-        turns = [_take_turn(module, folder, undo) for folder in folders if _may_be(folder, label)]
-        if is_locked := has_directory or any(turns):
+        locks = [_lock_token(module, folder, undo) for folder in folders if _may_be(folder, label)]
+        if is_locked := has_directory or any(locks):
             with _as_unavailable():
                 for folder in folders:
                     with _unless_read_only():
@@ -99,7 +104,8 @@ def protected(module: Module, label: str) -> Iterator[None]:
     A process that may not write to the token's folder makes the call without a copy.
 
     Raises:
-        HsmUnavailable: the copy had no room, so the call was not made; or its write was lost.
+        HsmUnavailable: there was no room for the copy, so the call was not made; or SoftHSM failed
+            to write the header.
 
     """
     copied: list[Path] = []
@@ -126,7 +132,10 @@ def protected(module: Module, label: str) -> Iterator[None]:
 
 
 def _lock_directory(module: Module, root: Path, undo: ExitStack) -> bool:
-    """The folder itself is locked, so the lock needs no permission to write and has no owner."""
+    """Lock SoftHSM's token directory; return False if that fails within DIRECTORY_WAIT_S.
+
+    Unlike a lock file, the directory can be locked by any user, without permission to write.
+    """
 
     def poll(folder: int) -> None:
         deadline = time.monotonic() + DIRECTORY_WAIT_S
@@ -146,18 +155,21 @@ def _lock_directory(module: Module, root: Path, undo: ExitStack) -> bool:
 
 
 def _may_be(folder: Path, label: str) -> bool:
-    """Whether this may be the token with that label. A header that is not whole has no label."""
+    """Whether `folder` may hold the token with this label.
+
+    That is so if its header file has the label, or is damaged or unreadable.
+    """
     with suppress(OSError):
         return label_of_whole((folder / HEADER).read_bytes()) in (label, None)
     return True
 
 
-def _take_turn(module: Module, folder: Path, undo: ExitStack) -> bool:
-    return _hold(module, folder / _TURN, lambda file: fcntl.flock(file, fcntl.LOCK_EX), undo)
+def _lock_token(module: Module, folder: Path, undo: ExitStack) -> bool:
+    return _hold(module, folder / _LOCK_FILE, lambda file: fcntl.flock(file, fcntl.LOCK_EX), undo)
 
 
 def _hold(module: Module, path: Path, lock: Callable[[int], None], undo: ExitStack) -> bool:
-    """Open and lock a file or folder until `undo` ends; return False if that is not possible."""
+    """Open a file or folder and lock it until `undo` closes; return False if that fails."""
     try:
         descriptor = os.open(path, os.O_RDONLY)
         undo.callback(os.close, descriptor)
@@ -169,7 +181,9 @@ def _hold(module: Module, path: Path, lock: Callable[[int], None], undo: ExitSta
 
 @contextmanager
 def _as_softhsm_locks(module: Module, header: Path, *, to_write: bool) -> Iterator[None]:
-    """Hold the lock that SoftHSM takes on this file. A call of SoftHSM would wait for it for ever.
+    """Hold the lock that SoftHSM itself takes on the header file.
+
+    Do not call SoftHSM meanwhile, because it would wait for this lock for ever.
 
     An ordinary `fcntl` lock would end when this process closes any descriptor of the file. A lock
     of the open file description conflicts with SoftHSM's in the same way, but does not end then.
@@ -193,7 +207,10 @@ def _wait(module: Module, lock: Callable[[], object]) -> None:
 
 
 def _write_copy(folder: Path, header: bytes) -> None:
-    """The copy gets the header's owner and mode, so the node can use one that root has left."""
+    """Write a durable copy of the header beside it.
+
+    The copy gets the header's owner and mode, so that the node can use a copy that root has left.
+    """
     like, unfinished = (folder / HEADER).stat(), folder / _UNFINISHED_COPY
     content = msgspec.json.encode(HeaderCopy(header, softhsm_sync.object_names(folder)))
     unfinished.unlink(missing_ok=True)
@@ -243,7 +260,7 @@ def _mend(module: Module, folder: Path, label: str, copy: HeaderCopy) -> _Header
 
 
 def _is_remnant(header: bytes, copy: HeaderCopy, objects: frozenset[str]) -> bool:
-    """Whether an interrupted write of the copied token can have left this broken header."""
+    """Whether an interrupted write of the header in `copy` can explain this damaged header."""
     if len(header) > len(copy.header) or (copy.objects and copy.objects.isdisjoint(objects)):
         return False
     if not any(header):  # After a power failure, some file systems show unwritten data as zeros.

@@ -24,15 +24,16 @@ if TYPE_CHECKING:
 
 HEADER: Final = "token.object"
 COPY: Final = "token.object.copy"
-"""It exists only during a login, and after an interrupted one (`hsm.softhsm_header`)."""
+"""The file with a safety copy of the token's header. It exists only during a login, and after an
+interrupted one (`hsm.softhsm_header`)."""
 _DIRECTORY_SETTING: Final = "directories.tokendir"
 _SECTOR_BYTES: Final = 512
 _STAMP_INODES: Final = 2
-"""Each object has a file and a lock file."""
+"""The free inodes needed to write a stamp. SoftHSM keeps a file and a lock file for each object."""
 
 
 class HeaderCopy(msgspec.Struct, frozen=True):
-    """The content of COPY, as JSON."""
+    """The safety copy of a SoftHSM token's header file, which is stored beside it as JSON."""
 
     header: bytes
     objects: frozenset[str]
@@ -49,7 +50,10 @@ class TokenFiles(NamedTuple):
 
 
 def token_files(module: Path, label: str) -> TokenFiles:
-    """List the files up to the first one that cannot be read. Other modules have none."""
+    """Return the files and folders that a node needs for a SoftHSM token.
+
+    The lists end at the first folder or file that cannot be read. They are empty for other modules.
+    """
     found = TokenFiles([], [])
     if not is_softhsm(module):
         return found
@@ -66,7 +70,7 @@ def token_files(module: Path, label: str) -> TokenFiles:
 
 
 def _has_label(folder: Path, label: str) -> bool:
-    """A token that awaits its repair has its label only in the copy."""
+    """Whether `folder` holds the token with this label, by its header or else the header's copy."""
     try:
         found = label_of_whole((folder / HEADER).read_bytes())
         if found is None:
@@ -80,8 +84,8 @@ def _has_label(folder: Path, label: str) -> bool:
 def sync_token_files(module: Path, folders: Sequence[Path] = ()) -> None:
     """Fsync the files of all SoftHSM tokens; does nothing for other modules.
 
-    A file that this process may not open is passed over, because it cannot have written that one.
-    A caller that has just got the `token_folders` may pass them.
+    A file that this process may not open is skipped, because this process cannot have written it. A
+    caller that already has the result of `token_folders` may pass it as `folders`.
 
     Raises:
         HsmUnavailable: a file could not be synced, so a power failure may undo the last write.
@@ -137,7 +141,7 @@ def require_room(module: Path) -> None:
 
 
 class NewObjects:
-    """The object files that appear from now on; none with another module."""
+    """Tracks the object files that SoftHSM creates from now on. Other modules have none."""
 
     def __init__(self, module: Path) -> None:
         self.folders = token_folders(module)
@@ -147,7 +151,7 @@ class NewObjects:
                 self._known[folder] = object_names(folder)
 
     def unfinished(self) -> Path | None:
-        """Return one that SoftHSM is writing now, or has failed to write."""
+        """Return a new object file that SoftHSM is writing or has failed to write, or None."""
         for folder, known in self._known.items():
             names: frozenset[str] = frozenset()
             with suppress(OSError):
@@ -169,7 +173,10 @@ def object_names(folder: Path) -> frozenset[str]:
 
 
 def has_foreign_files(module: Path) -> bool:
-    """Whether SoftHSM's files may be those of another user, who could not use a new one."""
+    """Whether SoftHSM's token folders may belong to another user than this process's.
+
+    That user could not use a file that this process creates there.
+    """
     if not is_softhsm(module):
         return False
     try:
@@ -207,7 +214,10 @@ def _folders_in(root: Path) -> list[Path]:
 
 
 def _configured_token_dir() -> Path:
-    """Read the setting as SoftHSM does: # begins a comment, and the last line counts."""
+    """Return the token directory that SoftHSM's configuration file names.
+
+    As in SoftHSM, # begins a comment, and the last line with the setting counts.
+    """
     for line in reversed(os.fsdecode(_configuration().read_bytes()).splitlines()):
         name, _, value = line.partition("#")[0].partition("=")
         if name.strip() == _DIRECTORY_SETTING and value.strip():

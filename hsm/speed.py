@@ -18,7 +18,7 @@ HMACS_PER_LOGIN: Final = 10
 allowance for health checks and stamps."""
 _MOST_SAMPLES: Final = 20
 _MOST_S: Final = 0.5
-"""A slow device is asked less often."""
+"""The time limit for measuring, so that a slow device gets fewer test requests."""
 
 
 class Speed(NamedTuple):
@@ -39,7 +39,10 @@ def measure_hmac_ms(token: OpenToken, keys: SeatKeys) -> float:
 
 
 def describe_hmac(hmac_ms: float) -> str:
-    """Say what the time of an HMAC means for the vault. A worker makes one call at a time."""
+    """Return a text that says how many logins a second one worker can serve at this HMAC time.
+
+    The estimate assumes that a worker makes one call to the HSM at a time.
+    """
     logins = 1000 / (HMACS_PER_LOGIN * hmac_ms)
     rate = f"{logins:.1f}" if logins < 10 else f"{logins:,.0f}"
     return f"an HMAC takes {hmac_ms:.2f} ms, enough for about {rate} logins a second per worker"

@@ -1,4 +1,4 @@
-"""The stamp: a small private record on the token that is always present.
+"""Reads and writes the *stamp*, a small private record that a node always keeps on its token.
 
 It ties a data directory to its token, so that an older copy of the disk is detected (I9;
 raft-host.md). SoftHSM can lose an object if it is killed while updating it. So a new stamp is
@@ -6,8 +6,8 @@ created completely before the older ones are destroyed. After a kill at any poin
 complete stamp is the old or the new one. The next write removes the rest.
 
 The stamp is a data object. On a device without private data objects, the same bytes are split over
-the CKA_ID of private keys that have no other use. Both places share one sequence and are always
-read, so a change of place is an ordinary write.
+the CKA_ID of private keys that have no other use. Both forms share one series of sequence numbers
+and are always read, so changing the form is an ordinary write.
 
 Each of several workers has a further stamp with its own label, so no two processes write one stamp.
 """
@@ -41,9 +41,11 @@ _MAGIC: Final = b"QVS1"
 _HEADER_BYTES: Final = len(_MAGIC) + 8 + 4
 _SUM_BYTES: Final = 16
 MAX_ID_BYTES: Final = 120
-"""Of a part: write id ‖ u8 index ‖ bytes of the stamp. YubiHSM 2 allows 256."""
+"""The most bytes in the id of an object that holds a part of a stamp. The id consists of write id ‖
+u8 index ‖ bytes of the stamp. YubiHSM 2 allows 256."""
 _WRITE_ID_BYTES: Final = 8
-"""Random, so that the parts of an interrupted write never mix with those of another."""
+"""The length of the id that all parts of one stamp share. The id is random, so that the parts of an
+interrupted write never mix with those of another."""
 _PART_BYTES: Final = MAX_ID_BYTES - _WRITE_ID_BYTES - 1
 
 
@@ -54,12 +56,12 @@ class _Stamp(NamedTuple):
 
 
 def label_of(worker: int, workers: int) -> str:
-    """Return the label of a worker's stamp; the only worker uses the node's."""
+    """Return the label of a worker's stamp. A single worker uses the node's own stamp."""
     return LABEL if workers == 1 else f"{LABEL}/{workers}/{worker}"
 
 
 def worker_objects(token: OpenToken) -> list[Handle]:
-    """Return the objects of all stamps except the node's."""
+    """Return the token objects that hold the workers' stamps, without the node's own stamp."""
     prefix = f"{LABEL_PREFIX}{LABEL}/".encode()
     return [
         handle
@@ -93,7 +95,10 @@ def read(token: OpenToken, label: str = LABEL) -> bytes:
 
 
 def _newest(token: OpenToken, label: str, written: bytes | None = None) -> _Stamp:
-    """Raise StampMissing if there is no complete stamp, or the newest is not the `written` one."""
+    """Return the newest complete stamp.
+
+    Raises StampMissing if there is none, or if `written` is given and differs from it.
+    """
     complete, _ = _find(token, label)
     if not complete or written not in (None, pack(complete[-1].sequence, complete[-1].data)):
         raise StampMissing(token.label)
@@ -141,12 +146,16 @@ def _store(token: OpenToken, label: str, value: bytes) -> None:
 
 
 def trial_data(shards: int) -> bytes:
-    """Return data of the usual size for a stamp of so many shards."""
+    """Return dummy data of the size that a stamp usually has with this number of shards."""
     return bytes(_TRIAL_BYTES_PER_SHARD * shards)
 
 
 def measure_ms(token: OpenToken, shards: int) -> float:
-    """Return the time for a stamp of so many shards. It has its own label, and is destroyed."""
+    """Return the milliseconds that it takes to write a stamp for this number of shards.
+
+    This writes a trial stamp under a separate label and then destroys it, so the node's real stamp
+    is not touched.
+    """
     begun = time.perf_counter()
     with followed_by(lambda: destroy(token, _TRIAL_LABEL)):
         write(token, trial_data(shards), _TRIAL_LABEL)
@@ -200,7 +209,7 @@ def _find(token: OpenToken, label: str) -> tuple[list[_Stamp], list[Handle]]:
 
 
 def _values(token: OpenToken, label: str) -> Iterator[tuple[bytes, list[Handle]]]:
-    """Yield what each write has left on the token, with its objects."""
+    """Yield the bytes and the token objects of each stamp with this label, complete or not."""
     writes: dict[bytes, dict[Handle, bytes]] = {}
     for handle in token.private_objects(label):
         if token.is_key(handle):

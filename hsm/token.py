@@ -60,7 +60,7 @@ class OpenToken:
 
     @property
     def is_current(self) -> bool:
-        """False once the module was initialised again."""
+        """Whether this session is still valid. Initialising the PKCS#11 library again ends it."""
         return self._initialization == self.module.initializations
 
     def close(self) -> None:
@@ -109,7 +109,10 @@ class OpenToken:
         return {label.decode(errors="replace").removeprefix(LABEL_PREFIX) for label in labels}
 
     def import_key(self, name: str, value: bytes, *, on_token: bool, key_id: bytes = b"") -> Handle:
-        """Import a 64-byte key as sensitive and not extractable; if need be, by unwrapping."""
+        """Import a 64-byte key as sensitive and not extractable.
+
+        If the device refuses a key in plain text, have it encrypt the key and unwrap the result.
+        """
         own: Template = {
             Attribute.TOKEN: on_token,
             Attribute.LABEL: LABEL_PREFIX + name,
@@ -148,7 +151,11 @@ class OpenToken:
     def _new_key(
         self, make: Callable[[Template], Handle], templates: Iterable[Template], own: Template
     ) -> Handle:
-        """Use the first template that the device accepts, unless its defaults weaken the key."""
+        """Create a key with the first template that the device accepts.
+
+        If the device's defaults then allow the key a forbidden use, destroy it and raise
+        HsmRefused.
+        """
         # The keys of a stamp, which have an id, protect nothing. A module in this process keeps its
         # keys in files that the PIN opens, and signs more than twice as fast with a session copy.
         if Attribute.ID not in own and not self.module.in_process:
@@ -185,7 +192,11 @@ class OpenToken:
         return found + self.calls.find({**_TOKEN_KEYS, **private, **named})
 
     def _find_data(self, template: Template) -> list[Handle]:
-        """A device may refuse this class, which does not prove that it has no such object."""
+        """Find the data objects that match the template.
+
+        A device may refuse a search by this class although it has such objects. Then search without
+        the class, and leave out the keys.
+        """
         with suppress(HsmRefused):
             return self.calls.find(template)
         any_class = dict(template)
@@ -193,7 +204,7 @@ class OpenToken:
         return [one for one in self.calls.find(any_class) if not self.is_key(one)]
 
     def _has_label(self, handle: Handle, label: str | None) -> bool:
-        """Whether an object still exists, and has this label or, for None, any."""
+        """Whether the object still exists and has this label. A `label` of None matches any."""
         try:
             found = self.calls.attribute(handle, Attribute.LABEL)
         except ObjectGone:

@@ -19,11 +19,12 @@ if TYPE_CHECKING:
 
 
 class Created:
-    """The objects that a command has on a token, by their names."""
+    """Tracks the objects that one command has created on a token, by their names."""
 
     def __init__(self) -> None:
         self._handles: dict[str, Handle | None] = {}
-        """None stands for all objects of that name."""
+        """The handles of the created objects, by name. None means that all objects of that name
+        must be removed."""
         self._earlier: set[Handle] = set()
         """Objects that had one of these names before this command used it."""
         self._left: list[str] = []
@@ -35,11 +36,14 @@ class Created:
         return [LABEL_PREFIX + name for name in names]
 
     def claim(self, name: str) -> None:
-        """Count every object of this name, because even a call that fails may create one."""
+        """Treat every object of this name as created by this command.
+
+        Call this before creating the object, because even a call that fails may create one.
+        """
         self._handles[name] = None
 
     def add(self, token: OpenToken, name: str, create: Callable[[], Handle]) -> Handle:
-        """Create one object. An object of this name that is there already is never removed."""
+        """Create one object and remember it. An earlier object of this name is never removed."""
         self._earlier.update(token.private_objects(name))
         self.claim(name)
         handle = self._handles[name] = create()
@@ -65,7 +69,7 @@ class Created:
 
     @contextmanager
     def undone_on_error(self, token: OpenToken) -> Iterator[None]:
-        """Remove all objects if the block fails, in the order of their creation."""
+        """Remove all objects if the `with` block fails, in the order of their creation."""
         try:
             yield
         except Exception:

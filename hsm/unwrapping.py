@@ -20,13 +20,14 @@ if TYPE_CHECKING:
     from hsm.calls import Calls, Handle, Template
 
 CKM_AES_KW: Final = 0x80000170
-"""Luna's own number for RFC 3394."""
+"""The vendor's number for AES key wrap (RFC 3394) on a Luna HSM."""
 MECHANISMS: Final[dict[int, bytes]] = {
     CKM_AES_KW: b"\xa6" * 8,
     Mechanism.AES_KEY_WRAP: b"",
     Mechanism.AES_CBC_PAD: bytes(16),
 }
-"""With their IVs, the preferred one first. An IV may be fixed, because each key is used once."""
+"""The mechanisms for unwrapping a key, each with its IV, the preferred one first. An IV may be
+fixed, because each wrapping key is used once."""
 _SESSION_KEY: Final[Template] = {
     **PROTECTED,
     Attribute.KEY_TYPE: KeyType.AES,
@@ -42,7 +43,7 @@ _SESSION_KEY: Final[Template] = {
 
 
 def create(calls: Calls, mechanisms: list[int], template: Template) -> Handle:
-    """Like `Calls.create` for a secret key, by the first of `mechanisms` that works."""
+    """Import a secret key by unwrapping it, with the first of `mechanisms` that works."""
     attributes = dict(template)
     value = encode(attributes.pop(Attribute.VALUE))
     # SoftHSM refuses the length, and Luna needs it. The last refusal is the one that is reported.

@@ -34,11 +34,13 @@ _HEADING: Final = re.compile(r"seat\W*\d+\W*custodian\W*\d+|^#(?! ?\d).*", re.MU
 
 
 def parse_share(text: str, where: str, earlier: Sequence[str] = ()) -> str:
-    """The mnemonic in `text`, in full; it must fit the `earlier` results of this function.
+    """Parse a custodian's typed words, and return the mnemonic with all words written in full.
+
+    `earlier` has the mnemonics of the custodians before this one. The new mnemonic must belong to
+    the same seat key, and differ from each of them.
 
     Raises:
-        WordsWrong: names `where`, and the place of a single wrong word.
-
+        WordsWrong: the message names `where`, and the position of a single wrong word.
     """
     words = [word[:PREFIX_LETTERS] for word in _words(text)]
     if len(words) != WORDS_PER_SHARE:
@@ -74,7 +76,7 @@ def _mistyped(where: str, places: Sequence[int]) -> WordsWrong:
 
 
 def _suspects(indices: list[int]) -> list[int]:
-    """The place at which another word would make the checksum right, if there is one.
+    """Return the positions, from 1, at which changing one word would fix a mnemonic's checksum.
 
     The checksum is linear, so the effects of a word's ten bits give those of all 1,024 words.
     """

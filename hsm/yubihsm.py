@@ -9,7 +9,8 @@ import re
 from typing import Final
 
 MODEL: Final = "YubiHSM"
-"""In CK_TOKEN_INFO. The label is the same text, and cannot be changed."""
+"""The model name of a YubiHSM in CK_TOKEN_INFO. Its token label is the same text, and cannot be
+changed."""
 PIN: Final = re.compile(rb"@?[0-9A-Fa-f]{4}.{8,64}", re.DOTALL)
 PIN_FORM: Final = (
     "a YubiHSM's PIN is the id of an authentication key as four hexadecimal digits, followed by "
@@ -36,4 +37,5 @@ STAMP_RIGHTS: Final = {
     "C_GetAttributeValue": f"get-opaque; {HIDDEN_OBJECTS}",  # The library cannot find them then.
     "C_DestroyObject": "delete-opaque",
 }
-"""What a key of a stamp needs in addition, because the library keeps its id in an opaque object."""
+"""The additional capability that each call needs for the key that holds a stamp. The library keeps
+that key's id in an opaque object."""

@@ -1,1 +1,1 @@
-"""One vault node: the HTTP edge, shares between nodes, evaluation, health, start and drain."""
+"""One node of a vault: its HTTP API, the evaluation of passwords, its health, start and stop."""

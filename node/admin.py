@@ -1,4 +1,4 @@
-"""The admin listener: mutual TLS, for certificates with the role operator.
+"""The admin listener: mutual TLS, for operators. `node.rights` says who may make which call.
 
 No call here, or on any other listener, resets a count, unlocks a record, or reads a password or a
 key (I6, I11). Records leave only in a backup, sealed under a key that no operator has. A new
@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
+from collections import defaultdict
 from datetime import datetime  # noqa: TC003 - msgspec reads the annotations at run time
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -27,18 +28,22 @@ from cluster.membership.cluster_file import (
     encode,
 )
 from cluster.transport.certificates import CertificateError, OperatorIdentity, peer_identity
-from node.audit import acts
+from node import withdrawals
+from node.audit import acts, search
 from node.audit.database import UndeliveredError
 from node.audit.lines import Line
 from node.audit.trail import TrailError
 from node.config.cluster_updates import ClusterFileConflict
 from node.config.node_toml import ConfigError
+from node.logs import Throttle
 from node.monitoring.events import BadQuery, parse_query
 from node.operator_actions import Stopping, describe
 from node.problems import PROBLEM_CONTENT_TYPE, PROBLEM_TYPE_PREFIX
 from node.refusals import BackupRefused
+from node.rights import RIGHTS, roles_for
 from node.vault_backup.calls import BODY_LIMITS as BACKUP_BODY_LIMITS
 from node.vault_backup.calls import BY_PATH, COMPARE_S, Compare, FetchEnded, FetchShard, Stored
+from quorumvault_engines.inputs import InputError
 from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
@@ -54,7 +59,14 @@ BODY_S: Final = 10.0
 """Time limit for the whole body; a cluster file has some 3 KiB."""
 MAX_CALL_BYTES: Final = 1024
 """Size limit for the body of any other call; real ones have some 30 bytes."""
-BODY_LIMITS: Final = {"/v1/cluster": MAX_FILE_BYTES} | BACKUP_BODY_LIMITS
+BODY_LIMITS: Final = {
+    "/v1/cluster": MAX_FILE_BYTES,
+    withdrawals.PATH: withdrawals.MAX_BYTES,
+    **BACKUP_BODY_LIMITS,
+}
+REFUSALS_PER_MINUTE: Final = 20
+"""How many refused requests of one operator the audit trail records in a minute. Further ones are
+only counted, so a flood takes months to fill the trail."""
 TRANSFER_PROBLEMS: Final = {
     NotLeader: (409, "not-leader"),
     NotVoter: (400, "malformed"),
@@ -62,11 +74,6 @@ TRANSFER_PROBLEMS: Final = {
     TimedOut: (503, "no-quorum"),
 }
 """HTTP status and problem code for each failed transfer."""
-CALLS: Final = (
-    "GET /v1/status, GET /v1/events, POST /v1/drain, POST /v1/undrain, POST /v1/leader/transfer, "
-    "POST /v1/leader/balance, GET /v1/cluster, PUT /v1/cluster, GET /v1/config, POST /v1/reload, "
-    "GET /v1/audit, POST /v1/audit/checkpoint, POST /v1/audit/prune, GET /v1/guesses"
-) + "".join(f", POST {path}" for path in BY_PATH)
 _NOT_ACTS: Final = (
     FetchShard.PATH,
     FetchEnded.PATH,
@@ -74,11 +81,15 @@ _NOT_ACTS: Final = (
     Stored.PATH,
     acts.CHECKPOINT_PATH,
 )
-"""POST requests that the audit trail leaves out. Of a backup, it records only start and end."""
+"""The POST requests that the audit trail leaves out. It records only the start and the end of a
+backup."""
 
 
 class TransferBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """The body of POST /v1/leader/transfer; limited, because events repeat the numbers."""
+    """The body of POST /v1/leader/transfer.
+
+    The numbers have limits, because they are repeated in the texts of events.
+    """
 
     shard: Annotated[int, Meta(ge=0, lt=MAX_SHARDS)]
     to: Annotated[int, Meta(ge=1, le=MAX_NODE_ID)]
@@ -102,6 +113,7 @@ class Admin:
         events: EventLog,
         backups: BackupRoutes,
         audit: Recorder,
+        withdrawn: withdrawals.RunningWithdrawals,
     ) -> None:
         self._cluster_file = cluster_file
         self._cluster_id = cluster_file.current.cluster_id
@@ -111,6 +123,10 @@ class Admin:
         self._events = events
         self._backups = backups
         self._audit = audit
+        self._withdrawn = withdrawn
+        self._refusals = defaultdict[str, Throttle](
+            lambda: Throttle(REFUSALS_PER_MINUTE, clock=lambda: time.monotonic() / 60)
+        )
 
     async def serve(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer one request. An act is in the audit trail before it takes effect."""
@@ -122,10 +138,12 @@ class Admin:
             if browser:
                 return _problem(403, "forbidden", "browsers are refused; use 'quorumvault'")
             return _problem(403, "forbidden", "this needs an operator's certificate")
-        body = await _body(request, BODY_LIMITS.get(request.path, MAX_CALL_BYTES))
+        body = await self._admit(request, operator, certificate)
         if isinstance(body, web.Response):
-            details = acts.describe_request(request, certificate) | {"status": body.status}
-            self._audit.record_later(Line(kind="refused", actor=actor, details=details))
+            if (refusals := self._refusals[actor]).admit():
+                details = acts.describe_request(request, certificate) | {"status": body.status}
+                details |= {"role": operator.role, "omitted": refusals.take_omitted()}
+                self._audit.record_later(Line(kind="refused", actor=actor, details=details))
             return body
         try:
             if not _is_act(request):
@@ -137,17 +155,32 @@ class Admin:
         self._audit.record_later(acts.result_of(actor, seq, response))
         return response
 
+    async def _admit(
+        self, request: web.BaseRequest, operator: OperatorIdentity, certificate: bytes
+    ) -> bytes | web.Response:
+        """Check the operator's role and certificate, and return the request's body or a refusal."""
+        name, roles = operator.name, roles_for(request.method, request.path)
+        if not self._withdrawn.covers(name, certificate):
+            if operator.role not in roles:
+                needed = " or ".join(roles)
+                text = f"this call needs the role {needed}, and {name} has the role {operator.role}"
+                return _problem(403, "forbidden", text)
+            body = await _body(request, BODY_LIMITS.get(request.path, MAX_CALL_BYTES))
+            if not self._withdrawn.covers(name, certificate):  # The body may have taken long.
+                return body
+        return _problem(403, "forbidden", f"this certificate of {name} is withdrawn")
+
     async def _call(
-        self, request: web.BaseRequest, body: bytes, operator: str
+        self, request: web.BaseRequest, body: bytes, operator: OperatorIdentity
     ) -> web.StreamResponse:
         if request.method == "GET":
             try:
-                return await self._read(request)
+                return await self._read(request, operator.name)
             except BadQuery as bad:
                 return _problem(400, "malformed", str(bad))
         if request.method == "POST" and request.path in BY_PATH:
             return await self._backup(request, body, operator)
-        return await self._change(request, body, operator)
+        return await self._change(request, body, operator.name)
 
     async def _change(self, request: web.BaseRequest, body: bytes, operator: str) -> web.Response:
         match request.method, request.path:
@@ -169,10 +202,12 @@ class Admin:
                 return await self._put_cluster(request, body)
             case "POST", "/v1/reload":
                 return await self._reload(operator)
+            case "POST", withdrawals.PATH:
+                return await self._withdraw(body)
             case _:
                 return _unknown()
 
-    async def _read(self, request: web.BaseRequest) -> web.Response:
+    async def _read(self, request: web.BaseRequest, operator: str) -> web.Response:
         match request.path:
             case "/v1/status":
                 body = msgspec.json.encode(await self._reporter.report())
@@ -183,6 +218,9 @@ class Admin:
                 lines = await self._audit.trail.read(*parse_query(list(request.query.items())))
                 body = b"".join(line + b"\n" for _, line in lines)
                 return web.Response(body=body, content_type="application/x-ndjson")
+            case acts.HISTORY_PATH | acts.SEARCH_PATH:
+                actor = f"operator {operator}"
+                body = await search.answer(self._audit, request, actor, _certificate(request))
             case "/v1/cluster":
                 body = encode(self._cluster_file.current)
             case "/v1/guesses":
@@ -194,7 +232,7 @@ class Admin:
         return web.Response(body=body, content_type="application/json")
 
     async def _backup(
-        self, request: web.BaseRequest, body: bytes, operator: str
+        self, request: web.BaseRequest, body: bytes, operator: OperatorIdentity
     ) -> web.StreamResponse:
         try:
             return await self._backups.serve(request, body, operator, _certificate(request))
@@ -226,11 +264,24 @@ class Admin:
             return _problem(503, "disk", str(error))
         return web.Response(body=msgspec.json.encode(pruned), content_type="application/json")
 
+    async def _withdraw(self, body: bytes) -> web.Response:
+        try:
+            await self._withdrawn.extend(msgspec.json.decode(body, type=withdrawals.Withdrawals))
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+            return _problem(400, "malformed", 'send {"name": Unix time} as JSON')
+        except InputError as error:
+            return _problem(409, "conflict", str(error))
+        except OSError as error:
+            text = f"the withdrawal holds only until a restart, because it was not stored: {error}"
+            return _problem(503, "disk", text)
+        stored = msgspec.json.encode(self._withdrawn.current)
+        return web.Response(body=stored, content_type="application/json")
+
     async def _undrain(self, operator: str) -> web.Response:
         try:
             await self._actions.undrain(operator)
-        except Stopping as late:
-            return _problem(409, "conflict", str(late))
+        except Stopping as stopping:
+            return _problem(409, "conflict", str(stopping))
         return _json(200, {"draining": False})
 
     async def _transfer(self, body: bytes, operator: str) -> web.Response:
@@ -268,14 +319,17 @@ class Admin:
                 self._cluster_file.follow()
         return answer
 
-    def _identify(self, certificate: bytes) -> tuple[str | None, str]:
-        """The operator's name, or None for anybody else; and the actor for the audit trail."""
+    def _identify(self, certificate: bytes) -> tuple[OperatorIdentity | None, str]:
+        """Return the certificate's operator, and the caller's name for the audit trail.
+
+        The operator is None if the certificate is not an operator's.
+        """
         try:
             identity = peer_identity(certificate, self._cluster_id)
         except CertificateError:
             return None, "unknown"
         if isinstance(identity, OperatorIdentity):
-            return identity.name, f"operator {identity.name}"
+            return identity, f"operator {identity.name}"
         return None, f"node {identity.node_id}"
 
 
@@ -288,7 +342,7 @@ def _certificate(request: web.BaseRequest) -> bytes:
 
 
 def _unknown() -> web.Response:
-    return _problem(404, "not-found", f"the calls are {CALLS}")
+    return _problem(404, "not-found", f"the calls are {', '.join(RIGHTS)}")
 
 
 def _transferred(wish: TransferBody, result: TransferResult) -> web.Response:
@@ -302,12 +356,15 @@ def _transferred(wish: TransferBody, result: TransferResult) -> web.Response:
 async def _body(request: web.BaseRequest, limit: int) -> bytes | web.Response:
     """The body, or the problem when it is too long or too slow."""
     read, limit_s = bytearray(), COMPARE_S if request.path == Compare.PATH else BODY_S
+    too_large = _problem(413, "too-large", f"this call takes at most {limit} bytes")
+    if (request.content_length or 0) > limit:
+        return too_large
     try:
         async with asyncio.timeout(limit_s):
             while chunk := await request.content.readany():
                 read += chunk
                 if len(read) > limit:
-                    return _problem(413, "too-large", f"this call takes at most {limit} bytes")
+                    return too_large
     except TimeoutError:
         return _problem(400, "malformed", f"the body did not arrive within {limit_s:.0f} s")
     return bytes(read)
@@ -334,5 +391,8 @@ def _problem(status: int, code: str, detail: str, **more: int) -> web.Response:
 
 
 def _is_act(request: web.BaseRequest) -> bool:
-    """Whether the audit trail must record the request. New routes count unless they use GET."""
+    """Whether the request is an administrative act, which the audit trail must record.
+
+    Every request is one, unless it uses GET or its path is in `_NOT_ACTS`.
+    """
     return request.method != "GET" and request.path not in _NOT_ACTS

@@ -116,7 +116,7 @@ def assemble(
     queue = CallQueue(config.limits.concurrent_requests)
     shares = RecentShares(on_new=queue.reconsider)
     service = ShareService(scheme, host, hsm, witness, metrics, recent=shares)
-    exchange = Exchange(entry.id, service, send, metrics, route, host.link_version)
+    exchange = Exchange(entry.id, service, send, metrics, route)
     intake = Intake()
     record_key, cluster_id = hsm.record_key, cluster.cluster_id
     context = CallContext(

@@ -39,14 +39,18 @@ class StartRefused(Exception):  # noqa: N818 - a refusal, not a fault
 
 
 def try_again_code() -> int:
-    """The code for a cause that may pass. Only systemd would not restart the node after code 2."""
+    """Return the exit code for a failure that may be temporary.
+
+    It is EXIT_TRY_AGAIN under systemd, which would not restart the node after code 2. Elsewhere it
+    is 2.
+    """
     return EXIT_TRY_AGAIN if systemd.socket_address() else EXIT_CONFIGURATION
 
 
 def is_temporary(error: BaseException | None) -> bool:
-    """Whether the system's error behind this one may pass without a change of the settings.
+    """Whether the OSError that caused this error may go away without a change of the settings.
 
-    That includes an unknown name, because a resolver that has no network yet may answer so.
+    That includes an unknown host name, because a resolver that has no network yet may report one.
     """
     while error is not None and not isinstance(error, OSError):
         error = error.__cause__ or error.__context__
@@ -62,7 +66,7 @@ def code_for(error: BaseException) -> int:
 
 @contextmanager
 def explaining_refused_threads() -> Iterator[None]:
-    """Turn a refused thread into StartRefused, with a code after which systemd tries again."""
+    """Raise StartRefused if the system refuses a thread, so that systemd tries again."""
     try:
         yield
     except RuntimeError as error:

@@ -20,8 +20,9 @@ ListenerName = Literal["client", "peer", "admin", "ops"]
 OPEN_FILES: Final = 65_536
 """Services often start with a limit of 1,024, which is too low."""
 CONNECTION_LIMITS: Final[dict[ListenerName, int]] = {"peer": 256, "admin": 64, "ops": 128}
-"""Four peers have a link and up to four snapshots each. The console has 32 streams; its polls,
-probes and Prometheus connect briefly."""
+"""The most connections of each listener other than the client listener. Each of the four peers has
+a link and up to four snapshot transfers. The ops listener serves up to 32 console streams, and
+short connections from the console, probes and Prometheus."""
 OTHER_FILES: Final = 256
 """For the store, the HSM module, links, snapshots and the log; some 30 are in use."""
 MIN_CLIENTS: Final = 64

@@ -55,8 +55,8 @@ KEEPALIVE_S: Final = 75.0
 UNREAD_S: Final = KEEPALIVE_S + ARRIVAL_S
 """Limit for a client that does not read its answer; aiohttp has none."""
 SHUTDOWN_S: Final = 86_400.0
-"""asyncio drops the unsent end of an answer this long after aiohttp has closed the connection. It
-is so long that only UNREAD_S decides."""
+"""asyncio's time limit for shutting down TLS, after which it drops the unsent end of an answer. It
+is set so high that UNREAD_S always applies first."""
 FULL_S: Final = 60.0
 """How long a listener is reported as full after it closed or refused a connection."""
 ACCEPTS: Final = 64
@@ -70,14 +70,18 @@ SILENT_S: Final = 1
 CLOSE_S: Final = 1.0
 """How long a connection may stay open after its last request when the node stops."""
 CLIENT_HEADERS: Final = {"max_field_size": LARGEST_TOKEN_BYTES + 256, "max_headers": 128}
-"""Room for the largest token. With this number, a head has up to 2 MiB."""
+"""The client listener's limits for HTTP headers. One header has room for the largest token, so all
+headers of a request can take about 2 MiB."""
 _OUT_OF_FILES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 _Request = TypeVar("_Request", bound=web.BaseRequest)
 Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
 
 def accept_with_first_byte(bound: socket.socket) -> None:
-    """Do not wake the node for a silent connection before SILENT_S is over; only Linux can."""
+    """Have Linux hold back each new connection until it sends data, for up to SILENT_S.
+
+    Silent connections then do not wake the node. On other systems this does nothing.
+    """
     if sys.platform == "linux":
         with suppress(OSError):  # some sandboxes lack the option, which only saves time
             bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, SILENT_S)
@@ -169,7 +173,7 @@ class Listener:
                 connection.end()
 
     def report(self) -> ListenerReport:
-        """The present state."""
+        """Return the listener's connection counts and limit, and whether it was full lately."""
         is_full = time.monotonic() - self._full_at < FULL_S
         return ListenerReport(self._name, self._taken, self.limit, dict(self._closed), is_full)
 
@@ -182,7 +186,7 @@ class Listener:
         self._loop.add_reader(self._socket, self._accept)
 
     def _accept(self) -> None:
-        for turn in range(ACCEPTS):
+        for index in range(ACCEPTS):
             try:
                 accepted, _ = self._socket.accept()
             except BlockingIOError:
@@ -192,7 +196,7 @@ class Listener:
                     continue  # the client is gone already; accept(2) says to try again
                 # Linux allocates the descriptor before it looks for a connection, so after a
                 # successful accept this error may not concern any client.
-                if turn == 0:
+                if index == 0:
                     pause_s = SHORT_PAUSE_S if self._make_room() else PAUSE_S
                     self._loop.remove_reader(self._socket)
                     self._pause = self._loop.call_later(pause_s, self._resume)
@@ -238,7 +242,10 @@ class Listener:
     async def _await_client(
         self, connection: _Connection, accepted: socket.socket, pacer: HandshakePacer
     ) -> None:
-        """Until its first record is whole, a connection neither uses a credit nor begins TLS."""
+        """Pass a connection to `pacer` once its first TLS record has arrived, or else close it.
+
+        Until then, the connection uses no credit and does not begin TLS.
+        """
         has_spoken = False
         try:
             async with asyncio.timeout(ARRIVAL_S):
@@ -298,11 +305,14 @@ class Listener:
             self._full_at = time.monotonic()
 
     def forget(self, connection: _Connection) -> None:
-        """The connection is closed."""
+        """Stop tracking a connection that has been closed."""
         self._open.pop(connection, None)
 
     def mark_idle(self, connection: _Connection) -> None:
-        """The node now waits for the client of this connection: move it to the end of `_open`."""
+        """Record that the node has just begun to wait for the client of this connection.
+
+        That makes it the last connection to be closed when a new one needs room.
+        """
         if connection in self._open:
             del self._open[connection]
             self._open[connection] = None
@@ -324,20 +334,21 @@ class _Connection(asyncio.Protocol):
         self._request: web.BaseRequest | None = None
         self._deadline = 0.0
         self._acknowledged: int | None = None
-        """The bytes that the other end had at the last look, if progress extends the deadline."""
+        """How many bytes the other end had acknowledged at the last check. It is None unless
+        progress extends the deadline of this connection."""
         self._timer: asyncio.TimerHandle | None = None
         self.sent_after_ns = time.monotonic_ns()
         self.waiting_since: float | None = time.monotonic() - held_s
-        """When the client began to connect, until it has its first answer."""
+        """When the client began to connect. It becomes None with the first answer."""
 
     @property
     def is_made(self) -> bool:
-        """The handshake is complete."""
+        """Whether the connection is established, including its TLS handshake if it has one."""
         return self._transport is not None
 
     @property
     def is_awaited(self) -> bool:
-        """The node waits for the client: for a handshake, a complete request, or for it to read."""
+        """Whether the node waits for the client to finish a handshake or a request, or to read."""
         return self._request is None or not self._request.content.is_eof()
 
     def has_ended(self) -> bool:
@@ -353,11 +364,11 @@ class _Connection(asyncio.Protocol):
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def begin(self, request: web.BaseRequest) -> None:
-        """The head of a request has arrived."""
+        """Record that the headers of a request have arrived."""
         self._request = request
 
     def answered(self) -> None:
-        """The answer is ready, and is written next."""
+        """Record that the answer is ready to be written, and start the client's time to read it."""
         self._request = self.waiting_since = None
         self.sent_after_ns = time.monotonic_ns()
         self._deadline = time.monotonic() + UNREAD_S
@@ -405,19 +416,20 @@ class _Connection(asyncio.Protocol):
 
 
 def _connection_of(request: web.BaseRequest) -> _Connection | None:
-    """None if the connection is closed already."""
+    """Return the connection on which a request arrived, or None if it is closed already."""
     transport = request.transport
     connection = None if transport is None else transport.get_protocol()
     return connection if isinstance(connection, _Connection) else None
 
 
 def sent_after_ns(request: web.BaseRequest) -> int:
-    """A moment of the monotonic clock before which the client cannot have sent the request.
+    """Return a time of the monotonic clock before which the client cannot have sent the request.
 
-    When a request arrives says nothing: it may have waited in the network, or in the socket of a
-    paused node. But a client sends it only after the node has answered the TLS handshake, or the
-    request before. So this is when the connection was accepted, or last had an answer ready. The
-    end of the handshake would be too late, because the request travels with the last message of it.
+    The time of arrival is of no use, because the request may have waited in the network, or in the
+    socket of a paused node. But a client sends a request only after the node has answered the TLS
+    handshake or the previous request. So the result is when the connection was accepted, or last
+    had an answer ready. The end of the handshake cannot be used, because the request travels with
+    the handshake's last message.
     """
     connection = _connection_of(request)
     return 0 if connection is None else connection.sent_after_ns

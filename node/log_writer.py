@@ -34,7 +34,7 @@ class LogWriter(io.RawIOBase):
         self._descriptor = descriptor
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
-        """Includes the bytes that are being written."""
+        """The size of the queued lines, including those that are being written."""
         self._changed = threading.Condition()
         self.dropped = 0
         """The number of lines that were dropped since the start."""
@@ -102,7 +102,10 @@ class LogWriter(io.RawIOBase):
                 self._changed.notify_all()
 
     def _take(self) -> bytes:
-        """The next lines: as many as a pipe keeps together, because the workers share it."""
+        """Wait for queued lines, and remove as many as fit into one atomic write to a pipe.
+
+        All workers share the pipe, so longer writes could be interleaved.
+        """
         with self._changed:
             self._changed.wait_for(lambda: self._queue or self.closed)
             lines = b"" if self.closed else self._queue.popleft()
@@ -111,7 +114,7 @@ class LogWriter(io.RawIOBase):
             return lines
 
     def _send(self, data: bytes) -> bytes:
-        """Returns what could not be written, as on a full disk."""
+        """Write the data, and return the part that could not be written, as on a full disk."""
         with suppress(OSError):
             while data:
                 data = data[os.write(self._descriptor, data) :]

@@ -49,7 +49,7 @@ class Threshold:
         self._level = LEVELS["info"]
 
     def set(self, level: str) -> None:
-        """Use the level `name`, a key of LEVELS."""
+        """Log only messages of at least this level, which is a key of LEVELS."""
         self._level = LEVELS[level]
 
     def __call__(

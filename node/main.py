@@ -75,14 +75,20 @@ def _print(line: str) -> None:
 
 
 def _write(line: str) -> None:
-    """If nobody reads standard error, the exit code still tells the reason."""
+    """Write the node's last message to standard error.
+
+    A failure is ignored, because the exit code still tells the reason.
+    """
     drain_all()
     with suppress(OSError), unblocked_output():
         sys.stderr.write(f"quorumvault: {line}\n")
 
 
 def _fork(claimed: ClaimedNode, children: Children) -> Siblings:
-    """Start the other workers; returns only in the manager."""
+    """Fork the other workers, and return worker 0's connections to them.
+
+    Only worker 0, the manager, returns from this call.
+    """
     count, nonce = claimed.config.workers, os.urandom(NONCE_BYTES)
     mesh = Mesh(count) if count > 1 else None
 
@@ -106,7 +112,7 @@ def _fork(claimed: ClaimedNode, children: Children) -> Siblings:
 
 
 async def _work(process: Process, opened: OpenedNode, siblings: Siblings, parent: Parent) -> None:
-    """Do what the manager says, until it closes the channel."""
+    """Run a forked worker, which serves the calls of worker 0 until that closes their channel."""
     stopped = asyncio.Event()
 
     def stop() -> None:

@@ -54,6 +54,7 @@ from node.status.self_check import SelfCheck
 from node.vault_backup.last_stored import LastStored
 from node.vault_backup.routes import BackupRoutes
 from node.vault_backup.source import BackupSource
+from node.withdrawals import RunningWithdrawals
 from node.worker import Worker
 from node.workers.poll import WATCH_S
 from quorumvault_engines._engines import __version__
@@ -140,6 +141,7 @@ class Node:
         )
         self._overview = Overview(workers, worker, self._self_check.checks)
         self._last_stored = LastStored(opened.directory.path, self._metrics, opened.cluster)
+        self._withdrawn = RunningWithdrawals(opened.config.cluster_file.parent)
         self._reporter = Reporter(
             self._cluster_file,
             self._reloader,
@@ -147,6 +149,7 @@ class Node:
             events,
             self._key_sets.report,
             self._last_stored,
+            self._withdrawn,
         )
         self._audit = Recorder(
             trail, workers, opened.cluster, lambda: self._reloader.running, events, self._metrics
@@ -310,6 +313,7 @@ class Node:
             self._events,
             backups,
             self._audit,
+            self._withdrawn,
         )
 
     def _author(self) -> Author:
@@ -327,6 +331,8 @@ class Node:
             end_process(f"{FILES_ARE_BACK}: start the node again")
         failed = [check.name for check in checks if not check.ok]
         self._workers.tell_all(Host.set_access, access(failed, self._key_sets.report()))
+        if (median_s := self._self_check.median_time_s()) is not None:
+            self._workers.tell_all(Host.set_median_time, median_s)
         self._leaders = {group.shard: group.leader for group in inputs.status.groups}
         now = Observation(
             inputs.status,

@@ -16,10 +16,11 @@ if TYPE_CHECKING:
     from node.startup.start import OpenedNode
 
 FILES_ARE_BACK: Final = "the node halted when its store was gone, and its files are back"
-"""In the last line of a node that exits in order to be started again."""
+"""Part of the last log line of a halted node that exits so that it is started again."""
 SETTLE_ROUNDS: Final = 3
-"""The files must be back at so many checks in a row, which come once a second. Whatever moved them
-may not have finished, and a start that misses a file is refused and not repeated."""
+"""How many checks in a row, one per second, must find the files back before the node exits.
+Whatever moved the files may not have finished, and a start that misses a file is refused and not
+repeated."""
 
 
 class OpenFiles:
@@ -59,8 +60,9 @@ class OpenFiles:
 class RestartRule:
     """Decides when a halted node exits, so that its supervisor starts it again.
 
-    It cannot resume in place, because a halted host has dropped its callbacks. It must not exit
-    earlier, because the process may have the only copy of a file that is still missing.
+    The node cannot resume without a restart, because a halted Raft host has dropped its callbacks.
+    It must not exit before all files are back, because the process may have the only copy of a file
+    that is still missing.
     """
 
     def __init__(self) -> None:

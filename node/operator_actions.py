@@ -14,7 +14,7 @@ from cluster.host.host import Host
 from cluster.host.runtime import Runtime
 from cluster.workers import worker_of
 from node.admission.intake import Intake
-from node.monitoring.guess_sources import BusiestSources, GuessSources, busiest
+from node.monitoring.guess_sources import BusiestSources, GuessSources, merged
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,7 +30,10 @@ class Stopping(Exception):  # noqa: N818 - a state, not a fault
 
 
 class OperatorActions:
-    """The actions of one node; `is_stopping` is true once the node is stopping."""
+    """Carries out an operator's requests, such as a drain, on all workers of one node.
+
+    `is_stopping` returns whether the node has begun to stop.
+    """
 
     def __init__(
         self, workers: WorkerGroup, shards: int, is_stopping: Callable[[], bool], events: EventLog
@@ -42,9 +45,8 @@ class OperatorActions:
         self._drained = False
 
     async def guess_sources(self) -> BusiestSources:
-        """Return the addresses from which all workers together got the most guesses."""
-        reports = await self._workers.each(GuessSources.report)
-        return BusiestSources(busiest(each for report in reports for each in report))
+        """Return the addresses with the most guesses and refusals at all workers together."""
+        return merged(await self._workers.each(GuessSources.report))
 
     async def drain(self, operator: str) -> int:
         """Refuse client requests, hand leadership over; returns how many shards it still leads."""

@@ -118,7 +118,11 @@ class OpsListener:
 
 
 def _is_own_name(host: str, names: Container[str]) -> bool:
-    """The Host header has an address, a name without dots, localhost, or one of `names`."""
+    """Whether a Host header is safe from DNS rebinding.
+
+    It is safe if it has an IP address, a name without dots, a name directly under `.localhost`, or
+    one of `names`.
+    """
     name, _, port = host.rpartition(":")
     name = (name if name and port.isdecimal() else host).lower()
     if name.removesuffix(".") in names or "." not in name.removesuffix(".localhost"):

@@ -105,22 +105,25 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
 
     Args:
         code: decides status, title and `retryable`.
-        detail: names the field or cause and the next step; no secret, no account name.
+        cause: names the field or cause; no secret, no account name.
+        next_step: what the caller can do, if the log or `doctor` needs that apart from the cause.
         charged: see the table above.
         guesses_remaining: how many guesses the account has left, if that is known.
         retry_after_s: replaces the default Retry-After of a retryable problem.
         allow: the methods of the path, for 405.
         bearer_error: the error code of a 401, if the request had a token (RFC 6750, section 3.1).
         claim: the part of a token that failed its check. The name never comes from the token.
-        overloaded: the request got no turn, because more calls arrive than the vault can serve.
+        overloaded: the request was not admitted, because more calls arrive than the vault can
+            serve.
 
     """
 
     def __init__(
         self,
         code: Code,
-        detail: str,
+        cause: str,
         *,
+        next_step: str = "",
         charged: Charged = Charged.NO,
         guesses_remaining: int | None = None,
         retry_after_s: int | None = None,
@@ -129,9 +132,9 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         claim: str = "",
         overloaded: bool = False,
     ) -> None:
-        super().__init__(detail)
+        self.cause, self.next_step = cause, next_step
+        super().__init__(self.detail)
         self.code = code
-        self.detail = detail
         self.charged = charged
         self.guesses_remaining = guesses_remaining
         self.retry_after_s = retry_after_s
@@ -139,6 +142,11 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         self.bearer_error = bearer_error
         self.claim = claim
         self.overloaded = overloaded
+
+    @property
+    def detail(self) -> str:
+        """The cause with the next step."""
+        return f"{self.cause}; {self.next_step}" if self.next_step else self.cause
 
     @property
     def status(self) -> int:
@@ -174,6 +182,8 @@ class Problem(Exception):  # noqa: N818 - the name in RFC 9457
         }
         if self.guesses_remaining is not None:
             document["guesses_remaining"] = self.guesses_remaining
+        if self.claim:
+            document["check"] = self.claim
         if self.overloaded:
             document["overloaded"] = True
         return msgspec.json.encode(document)

@@ -24,11 +24,15 @@ if TYPE_CHECKING:
 SHARED_THREADS: Final = 4
 """For `asyncio.to_thread`. Work that waits for another machine must not use them."""
 LOOP_ERRORS: Final = 4
-"""Log lines a second: without file descriptors the event loop reports hundreds of tracebacks."""
+"""The most errors of the event loop that are logged per second. When it runs out of file
+descriptors, it reports hundreds of tracebacks."""
 
 
 class Process:
-    """This process; raises StartRefused if the log cannot be opened."""
+    """Sets up the log, the threads and the event loop of one worker process.
+
+    Raises StartRefused if the log cannot be opened.
+    """
 
     def __init__(self, opened: OpenedNode, group: WorkerGroup) -> None:
         self._log_file = opened.config.log.file
@@ -72,7 +76,10 @@ class Process:
         )  # fmt: skip
 
     def finish_start(self) -> None:
-        """Call it once all parts run."""
+        """Name the threads, and exempt the objects that exist now from garbage collection.
+
+        Call it once all parts of the worker run.
+        """
         _name_threads()
         gc.collect()
         gc.freeze()  # objects that live from the start on need no further collection
@@ -96,7 +103,10 @@ def _open_log(opened: OpenedNode) -> BinaryIO:
 
 
 def _name_threads() -> None:
-    """Show the threads' names in `top -H` and `quorumvault bench`; Python 3.14 does this itself."""
+    """Tell the kernel the threads' names, so that `top -H` and `quorumvault bench` show them.
+
+    Python 3.14 does this itself.
+    """
     for thread in set(threading.enumerate()) - {threading.main_thread()}:
         with suppress(OSError):  # not Linux, or the thread has ended
             Path(f"/proc/self/task/{thread.native_id}/comm").write_text(thread.name)

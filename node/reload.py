@@ -93,7 +93,7 @@ class Reloader:
         it."""
         self._kubelet_links = tls_files.kubelet_links(running.config)
         self._loaded_versions: list[Path] = []
-        """Where those links pointed when the files were last accepted."""
+        """The targets of `_kubelet_links` when the TLS files were last accepted."""
         if running.refusal:
             self._record_refusal("start", running.refusal)
 

@@ -133,6 +133,7 @@ class Worker:
         closing.callback(self.parts.witness.close)
         self._pacer = HandshakePacer(self.parts.queue.refusals)
         self.parts.queue.on_finished = self._pacer.finished
+        self.runtime.host.report_key_changes(self.parts.metrics.key_change)
         self.parts.metrics.collect(lambda: hsm_metrics(opened.hsm.stats))
         self.parts.metrics.collect(lambda: log_metrics(dropped_lines()))
         self.parts.metrics.collect(lambda: duty_metrics(self.supervisor))
@@ -163,7 +164,7 @@ class Worker:
             on_peer_down=self._on_peer_down,
             on_fatal=self._exit,
             on_commit=self._on_commit,
-            on_tick_late=self._on_tick_late,
+            on_tick_late=self._on_tick_delay,
         )
 
     def _make_reader(self) -> ShardReader:
@@ -237,7 +238,10 @@ class Worker:
             self.links.reconnect("an authority was removed from tls.ca_file")
 
     def check(self) -> WorkerState:
-        """Bring the host and the intake up to date with HSM, certificate and disk."""
+        """Check the HSM, the certificate, the disk and the load, and return this worker's state.
+
+        It also passes the results to the Raft host and to the part that refuses new requests.
+        """
         self._update_hsm()  # a hanging HSM cannot report that it is unhealthy
         self.runtime.host.set_certificate(valid=not self._certificate_problem())
         self.runtime.set_overloaded(overloaded=self.parts.queue.refusals.short() is not None)
@@ -259,8 +263,9 @@ class Worker:
         )
 
     def activity(self) -> Activity:
-        """Return the current timings of this worker."""
-        return Activity(self._timings.fsync_p99_ms(), self._timings.loop_lag_ms())
+        """Return the current timings and the recent counts of this worker."""
+        timings, removals = self._timings, self.parts.metrics.removals.report()
+        return Activity(timings.fsync_p99_ms(), timings.loop_lag_ms(), timings.cpu_wait(), removals)
 
     def metrics(self) -> list[Metric]:
         """Return the metrics of this process."""
@@ -289,7 +294,7 @@ class Worker:
         self.parts.metrics.commit(seconds, writes)
         self._timings.batch(seconds)
 
-    def _on_tick_late(self, seconds: float) -> None:
+    def _on_tick_delay(self, seconds: float) -> None:
         self.parts.metrics.late(seconds)
         self._timings.tick_late(seconds)
         self.parts.queue.tick(seconds)
@@ -319,7 +324,7 @@ class Worker:
 
 
 def _own_share(config: NodeConfig) -> NodeConfig:
-    """Return the configuration with this worker's share of the limits for the whole node."""
+    """Return the configuration with this worker's part of the request and connection limits."""
     limits = msgspec.structs.replace(
         config.limits,
         concurrent_requests=math.ceil(config.limits.concurrent_requests / config.workers),

@@ -8,7 +8,7 @@ The names that this package exports are those of the SDK:
 
 The subpackages are:
 
-- `_protocol` and `_io`: the SDK's values, and the I/O that it performs for the client's core.
+- `_values` and `_io`: the SDK's values, and the I/O that it performs for the client's core.
 - `backup`: encrypted backups of a user's files.
 - `storage`: the folders and providers that hold file backups and the vault's own backups.
 - `testing`: a vault for an app's tests, which they may break.
@@ -25,9 +25,9 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from quorumvault._protocol.nodes import Endpoint
-    from quorumvault._protocol.record import RecordStatus
-    from quorumvault._protocol.registration import Registered
+    from quorumvault._values.nodes import Endpoint
+    from quorumvault._values.record import RecordStatus
+    from quorumvault._values.registration import Recovered, Registered
     from quorumvault.connection import ConnectionFileError
     from quorumvault.errors import (
         AlreadyRegistered,
@@ -49,6 +49,7 @@ if TYPE_CHECKING:
         Unavailable,
         Unfinished,
         VaultError,
+        WeakPassword,
         WrongPassword,
     )
     from quorumvault.previous import PreviousVault, RetiredVault
@@ -71,6 +72,7 @@ __all__ = [
     "OtherAccount",
     "PreviousVault",
     "RecordStatus",
+    "Recovered",
     "Refused",
     "Registered",
     "RetiredVault",
@@ -84,19 +86,20 @@ __all__ = [
     "Unfinished",
     "Vault",
     "VaultError",
+    "WeakPassword",
     "WrongPassword",
 ]
 
 _HOMES: Final = {
-    "quorumvault._protocol.nodes": ("Endpoint",),
-    "quorumvault._protocol.record": ("RecordStatus",),
-    "quorumvault._protocol.registration": ("Registered",),
+    "quorumvault._values.nodes": ("Endpoint",),
+    "quorumvault._values.record": ("RecordStatus",),
+    "quorumvault._values.registration": ("Recovered", "Registered"),
     "quorumvault.connection": ("ConnectionFileError",),
     "quorumvault.previous": ("PreviousVault", "RetiredVault"),
     "quorumvault.state_store": ("StateStore",),
     "quorumvault.vault": ("AsyncVault", "Vault"),
 }
-"""The module of each public name; all others are in `errors`."""
+"""The public names that each module defines. All other public names are in `errors`."""
 
 
 if not TYPE_CHECKING:  # A type checker that saw this function would accept any name.
@@ -117,5 +120,6 @@ def __dir__() -> list[str]:
 
 
 def _for_bundlers() -> None:
-    """Never called. A bundler follows this statement, but cannot follow `__getattr__`."""
+    """Never called. A bundler follows these statements, but not `__getattr__` or `pickle`."""
+    import quorumvault._protocol  # noqa: PLC0415
     import quorumvault.vault  # noqa: F401, PLC0415

@@ -1,7 +1,8 @@
 """Sends commands to a running demo, through the socket that its connection file names.
 
-A connection carries one request and its answer, each as a line of JSON. A load has two answers: one
-when it has begun, and its report after the caller has sent a second line.
+A connection carries one request and its answer, each as a line of JSON. The command `load` gets two
+answers. The first says that the load has begun. The second is its report, and comes after the
+caller has sent another line.
 """
 
 from __future__ import annotations
@@ -25,12 +26,15 @@ if TYPE_CHECKING:
 
 Command = Literal["inject", "wait", "leader", "logs", "reuse", "load"]
 Outcome = Literal["done", "broken", "refused", "denied", "failed", "unreachable"]
+WEBHOOK_SECRET_FILE: Final = "tenant/webhook.secret"  # noqa: S105 - a path
+EVENTS_TOKEN_FILE: Final = "tenant/events.token"  # noqa: S105 - a path
+"""This file and the webhook's secret are in the folder of a demo that has a webhook."""
 _CREDENTIALS: Final = struct.Struct("iII")
 """struct ucred: process, user and group."""
 
 
 class Request(msgspec.Struct, frozen=True):
-    """A command for the demo of this vault, and no other."""
+    """A command for a demo. Only the demo of the vault `cluster_id` accepts it."""
 
     cluster_id: str
     command: Command
@@ -54,7 +58,10 @@ class DemoError(Exception):
 
 
 class RuleBroken(AssertionError):  # noqa: N818 - a failed assertion, not an error of the test
-    """The vault has broken one of its rules. The message is the report of the load."""
+    """The vault has broken one of its guarantees while a test's simulated users called it.
+
+    The message is the report of those calls.
+    """
 
 
 def user_of(peer: socket.socket) -> int:
@@ -67,7 +74,10 @@ def user_of(peer: socket.socket) -> int:
 def conversation(
     path: Path, command: Command, words: Sequence[str] = ()
 ) -> Iterator[socket.socket]:
-    """Send a request to the demo of a connection file; raises DemoError, InputError."""
+    """Send a command to the demo that a connection file names, and yield the open socket.
+
+    It raises DemoError or InputError.
+    """
     file = read_json(path, "the connection file")
     name = file.get("control") if isinstance(file, dict) else None
     if sys.platform != "linux" or not str(name).startswith("@quorumvault-demo-"):

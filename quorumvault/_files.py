@@ -76,7 +76,7 @@ def take_lock(path: Path) -> int:
 
 
 def release_lock(descriptor: int) -> None:
-    """Release the lock.
+    """Release a lock that `take_lock` has taken, and close its descriptor.
 
     Closing is not enough: a child that another thread has just forked has the same open file, and
     keeps the lock until it execs.

@@ -1,6 +1,6 @@
 """What the backup client, the probe and the chaos tools use of the SDK beyond its public names.
 
-They import nothing else from `_protocol` and `_io`, so the SDK's insides can change behind this
+They import nothing else from `_values` and `_io`, so the SDK's insides can change behind this
 module. Importing it loads no HTTP client.
 """
 
@@ -15,11 +15,12 @@ from quorumvault._io.messages import NoAnswer, Request
 from quorumvault._io.single_request import send_single
 from quorumvault._io.state_file import StateFile
 from quorumvault._log import log
-from quorumvault._protocol.core import password_forms, python_errors
-from quorumvault._protocol.record import was_used
-from quorumvault._protocol.wire import decode_problem
+from quorumvault._values.core import is_weak_password, password_forms, python_errors
+from quorumvault._values.record import was_used
+from quorumvault._values.wire import decode_problem
 from quorumvault_engines._engines import core_disown_others, core_summarize_state
 from quorumvault_engines.api import Bytes32, decode
+from quorumvault_engines.identifiers import PROBE_CLAIM
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -28,40 +29,39 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from quorumvault._io.transport import Transport
-    from quorumvault._protocol.nodes import Endpoint
+    from quorumvault._values.nodes import Endpoint
+    from quorumvault.connection import ConnectionFile
 
 __all__ = [
     "LAPSE_AFTER_S",
-    "UNCONFIRMED_DELETION",
     "Confirmation",
     "NoAnswer",
     "Request",
     "SavedState",
     "decode_problem",
+    "is_weak_password",
     "log",
     "open_transport",
     "password_bytes",
+    "probe_token",
     "proxy_for",
     "send_single",
     "was_used",
 ]
 
 LAPSE_AFTER_S: Final = 86_400
-"""After such a pause, the core no longer takes a call for the app's repeat of the last one."""
-UNCONFIRMED_DELETION: Final = (
-    "No second data center has confirmed the deletion. Delete again to be sure"
-)
-"""The core's warning."""
+"""After a pause of this length, the core treats a call as a new one, and no longer as the app's
+retry of the previous call."""
 
 
 @dataclass(slots=True)
 class Confirmation:
-    """The wish that a second data center shows the same status.
+    """Asks that a second data center confirm the account's status.
 
     Attributes:
-        required: the call fails without it. Otherwise the call only warns.
-        was_missed: a call has waited for it in vain, so further calls with this wish do not wait
-            if they see the device's own registration.
+        required: whether the call fails without the confirmation. Otherwise it only warns.
+        was_missed: whether a call has waited for the confirmation in vain. Later calls with this
+            object then do not wait for it, if the status shows the device's own registration.
 
     """
 
@@ -77,7 +77,7 @@ def password_bytes(password: str | bytes) -> bytes:
 def open_transport(
     endpoints: Sequence[Endpoint], authority: Path | str, cluster_id: UUID | None
 ) -> Transport:
-    """The SDK's connections to the nodes, for `send_single`."""
+    """Create the SDK's HTTPS client for these nodes, to be passed to `send_single`."""
     from quorumvault._io.transport import Transport  # noqa: PLC0415 - it loads aiohttp
 
     return Transport(endpoints, authority, cluster_id)
@@ -91,7 +91,10 @@ def proxy_for(url: str) -> str | None:
 
 
 class _Summary(msgspec.Struct, frozen=True):
-    """What a state says about one vault (clients/core/src/saved.rs)."""
+    """What the state file holds for one vault, as the Rust client core summarises it.
+
+    See clients/core/src/saved.rs.
+    """
 
     registration_id: Bytes32 | None = None
     has_attempt: bool = False
@@ -101,13 +104,16 @@ class _Summary(msgspec.Struct, frozen=True):
 
 
 class SavedState:
-    """The SDK's state file, between its calls. Every method may raise StateFileError."""
+    """Gives access to the SDK's state file while no call of the SDK is using it.
+
+    Every method may raise StateFileError.
+    """
 
     def __init__(self, path: Path) -> None:
         self._file = StateFile(path)
 
     def locked(self) -> AbstractContextManager[None]:
-        """Keep the SDK's calls out."""
+        """Return a context manager that locks the state file, so that no SDK call can use it."""
         return self._file.locked()
 
     def open_registration(self) -> bytes | None:
@@ -115,7 +121,7 @@ class SavedState:
         return self._vaults()[0].registration_id
 
     def has_open_registration(self) -> bool:
-        """Whether a registration is unfinished, in either vault."""
+        """Whether a registration is unfinished, in the current or the previous vault."""
         return any(each.registration_id for each in self._vaults())
 
     def has_open_attempt(self) -> bool:
@@ -123,7 +129,7 @@ class SavedState:
         return any(each.has_attempt for each in self._vaults())
 
     def has_only_looked(self) -> bool:
-        """Whether no key was registered or opened with this state, and no guess is open."""
+        """Whether this state has never registered or recovered a key, and has no open guess."""
         return not any(each.has_record or each.has_attempt for each in self._vaults())
 
     def is_unconfirmed(self) -> bool:
@@ -131,12 +137,19 @@ class SavedState:
         return self._vaults()[0].unconfirmed
 
     def unconfirmed_sources(self, key: bytes, *, with_previous: bool) -> list[bytes]:
-        """The registrations that have released this key, perhaps on the word of one node."""
+        """Return the ids of the registrations from which this key was recovered.
+
+        A registration is left out once two data centers have shown it, so each of these may rest on
+        the word of a single node.
+        """
         vaults = self._vaults(key)[: 2 if with_previous else 1]
         return [bytes(each.unconfirmed_source) for each in vaults if each.unconfirmed_source]
 
     def disown_others(self, registration_id: bytes) -> None:
-        """Let no other registration count as `mine`."""
+        """Make the state file treat only this registration as the device's own.
+
+        This decides the field `RecordStatus.mine`.
+        """
         with self.locked(), python_errors(self._file.name):
             text = self._file.read()
             if text is not None and (changed := core_disown_others(text, registration_id)):
@@ -147,3 +160,8 @@ class SavedState:
             return [_Summary()]
         with python_errors(self._file.name):
             return decode(list[_Summary], core_summarize_state(text, key).encode())
+
+
+def probe_token(file: ConnectionFile, account: str) -> str:
+    """Sign a token with the claim that marks its requests as those of the monitoring probe."""
+    return file._token(account, {PROBE_CLAIM: True})  # noqa: SLF001 - no app needs this claim

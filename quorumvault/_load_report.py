@@ -1,4 +1,7 @@
-"""What a load has shown. The demo sends it to the test, so it is part of the client's wheel."""
+"""Defines the report of a *load*: the calls that simulated users make to a vault in a test.
+
+The demo sends it to the test, so its types are part of the client's wheel.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from msgspec import Struct
 
 
 class FaultReport(Struct, frozen=True):
-    """One fault during a load."""
+    """Describes one fault that a test injected while simulated users were calling the vault."""
 
     fault: str
     """The fault as in a schedule, such as `kill 3`."""
@@ -15,12 +18,18 @@ class FaultReport(Struct, frozen=True):
     lasted_s: float
     """How long it was in force during the load. A killed node counts until it answers again."""
     calls: int
-    """The calls that met it. Such a call went to a node that the fault affects, and the fault was
-    in force for the whole call, or for half a second of it."""
+    """The number of calls that the fault affected.
+
+    Such a call went to a node that the fault affects, and the fault was in force for the whole
+    call, or for half a second of it.
+    """
 
 
 class LoadReport(Struct, frozen=True):
-    """What a load has shown. A call is one request to one node, so a retry counts again."""
+    """The results of a load, in which simulated users call a vault during a test.
+
+    A call is one request to one node, so a retry counts as another call.
+    """
 
     calls: int
     """The number of calls that the load's users made."""
@@ -28,8 +37,8 @@ class LoadReport(Struct, frozen=True):
     """The calls by their result: `ok`, the vault's error code, `unreachable` if there was no
     connection, or `lost` if there was no answer."""
     longest_gap_s: float
-    """The longest time without service: a shard served nobody, or three nodes failed reads or
-    logins, even if they were only drained."""
+    """The longest time without service: a shard served nobody, or three nodes failed logins or the
+    reads of one shard, even if they were only drained."""
     faults: tuple[FaultReport, ...]
     """The faults in the order in which they took effect, without those that only end another."""
     held_s: float

@@ -33,7 +33,9 @@ KNOWS_FREE_SPACE: Final = sys.platform != "darwin" or sys.version_info >= (3, 13
 """Whether `statvfs` is right. On macOS, an older Python's counts overflow on disks above 4 TiB."""
 
 may_hold_posix_locks = True
-"""False in the process of our own command, which can therefore close any file that it has read."""
+"""Whether this process may hold POSIX locks, which closing any descriptor of the locked file would
+drop. Our own command holds none and sets this to False, so it can close any file that it has
+read."""
 
 libc: Final = ctypes.CDLL("msvcrt" if sys.platform == "win32" else None, use_errno=True)
 
@@ -66,7 +68,7 @@ def unlock(descriptor: int) -> None:
 
 
 def refused_by_host(error: Exception) -> str:
-    """The cause and the next step, if the process could not get a thread or a socket."""
+    """Return a message with the cause and the next step, for a refused thread or socket."""
     if "shutdown" in str(error):
         return "Python is shutting down, and runs no new threads. Make the call before the exit"
     return f"this process got no thread or socket ({error}). Raise its limits, or make fewer calls"

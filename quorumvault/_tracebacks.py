@@ -28,11 +28,11 @@ _PACKAGES: Final = frozenset({"quorumvault", "quorumvault_engines"})
 
 
 class HiddenError(Exception):
-    """Stands for a cause that is not our own error, because its message may quote a secret."""
+    """Replaces a foreign exception in an error's chain, since its message may quote a secret."""
 
 
 def hides_secrets(function: Function) -> Function:
-    """Decorate a public function, plain or async."""
+    """Decorate a public function, plain or async, so that its exceptions carry no secrets."""
     if not inspect.iscoroutinefunction(function):
 
         @functools.wraps(function)
@@ -64,7 +64,7 @@ def hides_secrets(function: Function) -> Function:
 
 
 def methods_hide_secrets(kind: type[T]) -> type[T]:
-    """Decorate a public class."""
+    """Decorate a public class, so that the exceptions of its methods carry no secrets."""
     return decorate_methods(kind, hides_secrets)
 
 
@@ -102,7 +102,10 @@ def _iterate(items: Iterator[T]) -> Iterator[T]:
 
 
 def _hide(error: BaseException, handled: BaseException | None) -> None:
-    """Clean an error in place. `handled` is the app's own error, during which it made the call."""
+    """Remove the local variables and foreign messages from an error and its chain, in place.
+
+    `handled` is the exception that the app was handling when it made the call. It stays unchanged.
+    """
     cleaned: dict[int, tuple[BaseException, BaseException]] = {}
 
     def clean(each: BaseException, *, keep: bool) -> BaseException:
@@ -125,7 +128,10 @@ def _hide(error: BaseException, handled: BaseException | None) -> None:
 
 
 def _is_kept(cause: BaseException, *, of_apps_error: bool) -> bool:
-    """We keep our own errors, and those that the app has chained inside its own function."""
+    """Whether an exception may stay in the chain, instead of being replaced by `HiddenError`.
+
+    Our own errors stay, and so do those that the app has chained inside its own function.
+    """
     if _is_ours(type(cause).__module__):
         return True
     frames = traceback.walk_tb(cause.__traceback__)
@@ -150,7 +156,10 @@ def _describe(error: BaseException) -> str:
 
 
 def _no_variables() -> Iterator[None]:
-    """The frame of a generator exists without running, and has no link to a calling frame."""
+    """Provide an empty frame for the cleaned tracebacks.
+
+    It is a generator, whose frame exists without running and has no link to a calling frame.
+    """
     yield
 
 

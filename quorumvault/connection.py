@@ -1,4 +1,6 @@
-"""The connection file: the nodes' addresses, the vault's pins, and perhaps a tenant's key.
+"""Reads the connection file: the nodes' addresses, the vault's pins, and perhaps a tenant's key.
+
+The pins are the id and the public keys by which a client recognises the vault.
 
 The tenant's private key gives access to every account of the tenant, so only servers and
 demonstrations have one. docs/spec/connection-file.md has the format.
@@ -12,6 +14,7 @@ import re
 import time
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple, TypedDict
 from uuid import UUID  # noqa: TC003 - msgspec reads the annotations
 
@@ -21,8 +24,8 @@ from msgspec import Meta, Struct
 from quorumvault import _arguments, _pin_names
 from quorumvault._io.token import NamedToken, SelfSigned
 from quorumvault._log import log
-from quorumvault._protocol.nodes import Endpoint
 from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
+from quorumvault._values.nodes import Endpoint
 from quorumvault.errors import VaultError
 from quorumvault.previous import PreviousVault, RetiredVault
 from quorumvault_engines._engines import signed_share_check_keys
@@ -40,6 +43,7 @@ if TYPE_CHECKING:
     from quorumvault._io.token import Token
 
 SCOPES: Final = "vault:restore vault:manage"
+UNDO_SCOPE: Final = "vault:undo"
 TOKEN_LIFETIME_S: Final = 600
 """Lifetime of a token; every request gets a new one. A vault accepts up to 24 h."""
 
@@ -76,7 +80,7 @@ class TenantSigner(Struct, frozen=True):
 
 
 class VaultSettings(TypedDict, total=False):
-    """The vault's pins and options."""
+    """The id and public keys by which a client recognises the vault, and the client's options."""
 
     cluster_id: UUID
     opaque_public_key: bytes | None
@@ -85,7 +89,7 @@ class VaultSettings(TypedDict, total=False):
 
 
 class VaultArguments(VaultSettings):
-    """All that a connection file says about one vault; it has either `ca_file` or `ca_pem`."""
+    """The settings of one vault from a connection file. It has `ca_file` or `ca_pem`."""
 
     endpoints: Sequence[Endpoint]
     ca_file: Path | None
@@ -119,14 +123,14 @@ class Connection(Struct, frozen=True):
             signed_share_check_keys(self.signing_keys)
 
     def listeners(self) -> tuple[Endpoint, ...]:
-        """The endpoints for the SDK; raises InputError."""
+        """Return the nodes' addresses as the SDK's `Endpoint` objects; raises InputError."""
         return tuple(
             Endpoint(parse_url(e.url, f"endpoints[{n}].url"), node=e.node, seat=e.seat, dc=e.dc)
             for n, e in enumerate(self.endpoints)
         )
 
     def settings(self) -> VaultSettings:
-        """The part of `arguments` that needs no other file."""
+        """Return the vault's id, public keys and options, which need no other file to be read."""
         return VaultSettings(
             cluster_id=self.cluster_id,
             opaque_public_key=self.opaque_public_key,
@@ -137,11 +141,11 @@ class Connection(Struct, frozen=True):
     def arguments(self, folder: Path) -> VaultArguments:
         """The keyword arguments for `Vault`, `AsyncVault` and `PreviousVault`.
 
-        Every client gets them here and passes them on whole, so that none can lose a pin.
+        Every client gets them here and passes them on whole, so that none can lose the id or a
+        public key by which it recognises the vault.
 
         Raises:
             InputError: the endpoints or the authority cannot be used.
-
         """
         if not self.endpoints:
             raise InputError("it has no endpoints; list the nodes")
@@ -155,9 +159,11 @@ class Connection(Struct, frozen=True):
 
 
 class Succession(Struct, frozen=True, forbid_unknown_fields=True):
-    """Names or contains the connection files of two vaults, or the cluster of a retired one.
+    """A connection file for keys that move from a previous vault to the current one.
 
-    It has no field of `Connection`, so that a client that can't move keys refuses it.
+    It names or contains the connection file of each vault. For a previous vault that is switched
+    off, it has only the cluster id. It shares no field with `Connection`, so that a client which
+    cannot move keys refuses it.
     """
 
     current: str | Connection
@@ -166,13 +172,13 @@ class Succession(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Range(Succession, frozen=True, kw_only=True):
-    """The vaults of the accounts whose hash is at least `start`, and below the next range."""
+    """One range of account hashes, and its vaults. It runs from `start` up to the next range."""
 
     start: str
 
 
 class Ranges(Struct, frozen=True, forbid_unknown_fields=True):
-    """Spreads accounts over several vaults."""
+    """A connection file that spreads accounts over several vaults, by ranges of their hashes."""
 
     ranges: Annotated[list[Range], Meta(min_length=1, max_length=MAX_RANGES)]
 
@@ -184,7 +190,7 @@ class Located(NamedTuple):
     path: Path
 
     def authority(self) -> Path:
-        """The file of the certificate authority; raises InputError if it cannot be used."""
+        """Return the path of the vault's CA certificate; raises InputError if it is unusable."""
         if self.connection.ca_file is None:
             raise InputError("it has no ca_file")
         ca_file = folder_of(self.path) / self.connection.ca_file
@@ -192,13 +198,13 @@ class Located(NamedTuple):
         return ca_file
 
     def arguments(self) -> VaultArguments:
-        """See `Connection.arguments`; raises ConnectionFileError."""
+        """Return the keyword arguments for a client of this vault; raises ConnectionFileError."""
         with _errors_of(self.path):
             return self.connection.arguments(folder_of(self.path))
 
 
 class Vaults(NamedTuple):
-    """The vaults of one account."""
+    """The current vault of one account, and the previous one from which its key may move."""
 
     current: Located
     previous: Located | RetiredVault | None
@@ -206,7 +212,7 @@ class Vaults(NamedTuple):
 
 @methods_hide_secrets
 class VaultMap:
-    """The vaults of every account, from any kind of connection file; raises ConnectionFileError."""
+    """Finds the vaults of any account in a connection file; raises ConnectionFileError."""
 
     def __init__(self, path: str | PathLike[str]) -> None:
         path = _arguments.path(path, "path")
@@ -223,11 +229,11 @@ class VaultMap:
 
     @property
     def has_ranges(self) -> bool:
-        """Whether the vault depends on the account."""
+        """Whether the file spreads accounts over several vaults."""
         return len(self._vaults) > 1
 
     def vaults(self, account: str) -> Vaults:
-        """The current and the previous vault of the account; reads no key."""
+        """Return the account's current and previous vault, without reading the tenant's key."""
         return self._vaults[self._range_of(account)]
 
     def ranges(self) -> dict[int, Vaults]:
@@ -237,7 +243,10 @@ class VaultMap:
     def client(
         self, account: str | None, token: Token | None, previous_token: Token | None
     ) -> ClientArguments:
-        """The arguments for one account. Without `token`, the tenant's key signs its tokens."""
+        """Return the arguments of `Vault` for one account.
+
+        Without `token`, the tenant's key signs the account's tokens.
+        """
         if token is None:
             if account is None or previous_token is not None:
                 raise ValueError("give a token, or only the account if the file has a tenant key")
@@ -255,7 +264,10 @@ class VaultMap:
         return {**current.arguments(), "token": token, "previous": previous}
 
     def load(self, account: str | None) -> ConnectionFile:
-        """The account's vaults with the tenant's keys; the same object for a whole range."""
+        """Load the account's vaults with the tenant's keys.
+
+        All accounts of one range get the same object.
+        """
         number = self._range_of(account)
         if number not in self._loaded:
             current, previous = self._vaults[number]
@@ -274,7 +286,7 @@ class VaultMap:
 
 @methods_hide_secrets
 class ConnectionFile:
-    """A loaded connection file, which makes tokens."""
+    """A connection file that is loaded with the tenant's private key, and so can sign tokens."""
 
     _jwk: dict[str, Any] | None = None
 
@@ -299,18 +311,28 @@ class ConnectionFile:
         self._connection = connection
         self._private_key = private_key
 
-    def token(self, account: str, *, auth_time: int | None = None) -> str:
-        """Sign a token for an account whose user signed in at `auth_time`, by default now."""
+    def token(self, account: str, *, auth_time: int | None = None, may_undo: bool = False) -> str:
+        """Sign a token for an account whose user signed in at `auth_time`, by default now.
+
+        `may_undo` adds the scope `vault:undo`. Never give such a token to a user's device.
+        """
+        changes: dict[str, object] = {} if auth_time is None else {"auth_time": auth_time}
+        if may_undo:
+            changes["scope"] = f"{SCOPES} {UNDO_SCOPE}"
+        return self._token(account, changes)
+
+    def _token(self, account: str, changes: dict[str, object]) -> str:
         now, tenant = int(time.time()), self._tenant
         claims = {
             "iss": tenant.iss,
             "sub": _arguments.text(account, "account"),
             "aud": self._connection.name,
             "iat": now,
-            "auth_time": now if auth_time is None else auth_time,
+            "auth_time": now,
             "exp": now + TOKEN_LIFETIME_S,
             "scope": SCOPES,
             "device": "primary",
+            **changes,
         }
         headers = None if tenant.kid is None else {"kid": tenant.kid}
 
@@ -322,21 +344,24 @@ class ConnectionFile:
         return jwt.encode(claims, jwt.PyJWK(self._jwk), algorithm=tenant.alg, headers=headers)
 
     def previous_for(self, account: str) -> PreviousVault | RetiredVault | None:
-        """The previous vault of an account."""
+        """Return how to reach the old vault from which the account's key moves; None if none."""
         old = self.previous
         if not isinstance(old, ConnectionFile):
             return old
         return PreviousVault(**old.arguments, token=SignedToken(old, account))
 
     def client(self, account: str) -> ClientArguments:
-        """The arguments for one account, whose tokens this file signs."""
+        """Return the arguments of `Vault` for one account, with tokens that this file signs."""
         token = SignedToken(self, account)
         return {**self.arguments, "token": token, "previous": self.previous_for(account)}
 
 
 @dataclass(frozen=True, slots=True)
 class SignedToken(SelfSigned):
-    """The token function of a connection file, which can sign for other accounts too."""
+    """A callable that signs a new token for one account with a connection file's tenant key.
+
+    It keeps the file, so that tokens for other accounts can be signed too.
+    """
 
     file: ConnectionFile
     account: str
@@ -348,6 +373,10 @@ class SignedToken(SelfSigned):
     def __call__(self) -> str:
         """Sign a new token."""
         return self.file.token(self.account)
+
+    def with_undo(self) -> Token:
+        """Return a token function whose tokens also have the scope `vault:undo`."""
+        return partial(self.file.token, self.account, may_undo=True)
 
 
 @hides_secrets
@@ -363,7 +392,7 @@ def load(path: str | PathLike[str], account: str | None = None) -> ConnectionFil
 
 @hides_secrets
 def load_as(path: str | PathLike[str], tenant: TenantSigner) -> ConnectionFile:
-    """Read the file of one vault, and sign as another tenant; raises ConnectionFileError."""
+    """Load the file of one vault with another tenant's key; raises ConnectionFileError."""
     path = _arguments.path(path, "path")
     return _with_key(msgspec.structs.replace(read(path), tenant=tenant), path)
 
@@ -440,7 +469,7 @@ def _decode(path: Path) -> Connection | Succession | Ranges:
 
 
 def _warn_of_misspelt_pins(plain: object, path: Path) -> None:
-    """Check the entry of each vault that the file contains."""
+    """Log a warning for each field of a vault's entry that looks like a misspelt pin."""
     if isinstance(plain, list):
         for each in plain:
             _warn_of_misspelt_pins(each, path)

@@ -13,12 +13,15 @@ Charged = Literal["yes", "no", "unknown"]
 
 
 def combined(one: Charged, other: Charged) -> Charged:
-    """Whether two requests of one attempt counted a guess: yes > unknown > no."""
+    """Combine the `charged` values of two requests for one attempt.
+
+    The result is "yes" if either is "yes", else "unknown" if either is "unknown", else "no".
+    """
     return max(one, other, key=("no", "unknown", "yes").index)
 
 
 class PicklableError(Exception):
-    """Survives pickling and copying, whatever arguments its constructor has."""
+    """An exception that can be pickled and copied, whatever arguments its constructor has."""
 
     def __reduce__(self) -> tuple[object, ...]:
         return _rebuild, (type(self), self.args), self.__dict__
@@ -77,6 +80,23 @@ class WrongPassword(VaultError):
         self.counted = counted
 
 
+Weakness = Literal["too-short", "repeated", "common"]
+
+
+class WeakPassword(VaultError, ValueError):
+    """The new password is too easy to guess. Nothing was sent, so ask the user for another one.
+
+    Attributes:
+        reason: "too-short" for fewer than four characters, "repeated" for one repeated character,
+            or "common".
+
+    """
+
+    def __init__(self, message: str, *, reason: Weakness = "common") -> None:
+        super().__init__(message)
+        self.reason: Weakness = reason
+
+
 class Exhausted(VaultError):
     """All guesses are used. The key is destroyed unless a proof arrives in the grace period."""
 
@@ -130,7 +150,14 @@ class Unfinished(VaultError):
 
 
 class Denied(VaultError):
-    """The token is missing, expired, for another vault, or lacks the scope."""
+    """The token is missing, expired, for another vault, or lacks the scope.
+
+    Attributes:
+        check: the check that a node names as failed, such as "exp" or "aud", or None.
+
+    """
+
+    check: str | None = None
 
 
 class SignInRequired(Denied):

@@ -19,9 +19,9 @@ from quorumvault import _arguments, connection
 from quorumvault._io import background
 from quorumvault._io.messages import Answer, Request
 from quorumvault._io.single_request import send_single
-from quorumvault._protocol.core import CACHE_REMEDY
-from quorumvault._protocol.wire import decode_answer, decode_problem
 from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
+from quorumvault._values.core import CACHE_REMEDY
+from quorumvault._values.wire import decode_answer, decode_problem
 from quorumvault.errors import Denied, Refused, Unavailable, VaultError
 from quorumvault.vault import _connect
 from quorumvault_engines import identifiers
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from uuid import UUID
 
-    from quorumvault._protocol.nodes import Endpoint
+    from quorumvault._values.nodes import Endpoint
     from quorumvault.errors import UnavailableReason
 
 __all__ = ["Event", "EventPage", "EventReader", "InvalidWebhook", "account_hash", "verify_webhook"]
@@ -53,11 +53,11 @@ _REMEDIES: Final = {
 
 
 class _CachedError(Exception):
-    """A cache has answered a request that was not to wait for it."""
+    """A cache has answered in place of the node, and the request did not wait for a refresh."""
 
 
 class InvalidWebhook(VaultError):  # noqa: N818 - like the other errors of the SDK
-    """The request is not signed with the secret, or its timestamp is not current."""
+    """The request is incomplete, is not signed with the secret, or is not current."""
 
 
 @hides_secrets
@@ -73,25 +73,37 @@ def verify_webhook(secret: str, headers: Mapping[str, str], body: bytes | str) -
     body = body.encode() if isinstance(body, str) else _arguments.binary(body, "body")
     if not hasattr(headers, "items"):
         raise _arguments.wrong_type(headers, "headers", "a mapping")
-    found = {
-        name: value
-        for header, given in headers.items()
-        if (name := _text(header, "headers").lower()).startswith("webhook-")
-        and (value := _text(given, "headers")).isascii()
-    }
-    sent = found.get("webhook-timestamp", "")
-    if not re.fullmatch(r"[0-9]{1,12}", sent) or abs(time.time() - int(sent)) > TOLERANCE_S:
+    found = {_text(name, "headers").lower(): value for name, value in headers.items()}
+    event_id, sent, signatures = (
+        _header(found, f"webhook-{name}") for name in ("id", "timestamp", "signature")
+    )
+    if not re.fullmatch(r"[0-9]{1,12}", sent):
+        raise InvalidWebhook("webhook-timestamp is not a number of seconds; pass it unchanged")
+    if not body:
+        raise InvalidWebhook("the body is empty; read it before your web framework consumes it")
+    expected = signature(key, event_id, int(sent), body)
+    if not any(hmac.compare_digest(expected, each) for each in signatures.split()):
+        raise InvalidWebhook(
+            "webhook-signature does not verify; pass the body exactly as it was received, without"
+            " parsing it, and check the secret"
+        )
+    if abs(time.time() - int(sent)) > TOLERANCE_S:
         raise InvalidWebhook(f"webhook-timestamp is not within {TOLERANCE_S} s; check the clocks")
-    expected = signature(key, found.get("webhook-id", ""), int(sent), body)
-    if not any(
-        hmac.compare_digest(expected, x) for x in found.get("webhook-signature", "").split()
-    ):
-        raise InvalidWebhook("webhook-signature does not verify; check the secret")
     return decode_answer(Event, body, "the webhook's sender")
 
 
+def _header(headers: Mapping[str, object], name: str) -> str:
+    value = _text(headers.get(name, ""), "headers")
+    if not value or not value.isascii():
+        raise InvalidWebhook(
+            f"the header {name} is missing, empty or not ASCII; pass the request's headers under"
+            " their HTTP names, and not a WSGI environ"
+        )
+    return value
+
+
 def _text(value: object, name: str) -> str:
-    """Files and ASGI servers give bytes."""
+    """Convert an argument to text. Bytes are accepted, because files and ASGI servers give them."""
     return value.decode("latin-1") if isinstance(value, bytes) else _arguments.text(value, name)
 
 
@@ -204,16 +216,19 @@ class EventReader:
         return EventPage(events, query["cursor"], more=True)
 
     def _answers(self, kind: type[T], path: str, query: dict[str, str]) -> Iterator[tuple[int, T]]:
-        """Ask node after node; the next call begins with another, in case one is behind."""
+        """Yield the answer of each node, asking them one after the other.
+
+        Each call begins with a different node, because one node may lag.
+        """
         self._order = order = [*self._order[1:], self._order[0]]
         errors: list[VaultError] = []
-        turns = deque((node, False) for node in order)
-        while turns:
-            node, waits_for_cache = turns.popleft()
+        to_ask = deque((node, False) for node in order)
+        while to_ask:
+            node, waits_for_cache = to_ask.popleft()
             try:
                 yield node, self._get(node, kind, path, query, waits_for_cache=waits_for_cache)
             except _CachedError:
-                turns.append((node, True))
+                to_ask.append((node, True))
             except VaultError as error:
                 errors.append(error)
         if len(errors) == len(order):

@@ -54,6 +54,9 @@ def _copy(stream: Sealer | Opener, source: BinaryIO, target: BinaryIO) -> None:
 
 
 def _write_all(target: BinaryIO, data: bytes) -> None:
-    """A file or socket without a buffer may take only a part. Other writers may return no count."""
+    """Write all of `data`, even to an unbuffered file or socket that takes only a part at once.
+
+    A writer that returns no count is assumed to have taken everything.
+    """
     while (written := target.write(data)) is not None and written < len(data):
         data = data[written:]

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from quorumvault._io.token import Token
-    from quorumvault._protocol.nodes import Endpoint
+    from quorumvault._values.nodes import Endpoint
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,7 @@ class PreviousVault:
     token: Token = field(repr=False)
     cluster_id: UUID
     opaque_public_key: bytes | None = None
-    nfd_guess: bool = True
+    nfd_guess: bool = False
     signing_keys: Sequence[bytes | str] | None = None
     ca_pem: str | None = None
 

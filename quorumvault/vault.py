@@ -1,7 +1,7 @@
-"""`Vault` and its asyncio twin `AsyncVault`.
+"""The SDK's clients for one account: the blocking `Vault`, and `AsyncVault` for asyncio.
 
-`AsyncVault` runs in the caller's event loop; all `Vault`s of a process share one in a thread. An
-object runs one call at a time (docs/apps/python.md).
+`AsyncVault` runs in the caller's event loop. All `Vault`s of a process share one event loop in a
+background thread. Each client runs one call at a time (docs/apps/python.md).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import copy
 import dataclasses
 import re
 from functools import partial
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 import msgspec
 
@@ -19,11 +19,12 @@ from quorumvault._constants import DEFAULT_TIMEOUT_S
 from quorumvault._io import background
 from quorumvault._io.account import Account, Pool
 from quorumvault._io.transport import Transport
-from quorumvault._protocol import core
-from quorumvault._protocol.nodes import Endpoint
 from quorumvault._tracebacks import hides_secrets, methods_hide_secrets
+from quorumvault._values import core
+from quorumvault._values.nodes import Endpoint
+from quorumvault._values.registration import Recovered
 from quorumvault.connection import SignedToken, VaultMap
-from quorumvault.errors import AlreadyRegistered, VaultError
+from quorumvault.errors import AlreadyRegistered, Denied, VaultError, extend
 from quorumvault.previous import PreviousVault, RetiredVault
 from quorumvault_engines._engines import signed_share_check_keys
 from quorumvault_engines.api import Bytes32
@@ -33,22 +34,24 @@ from quorumvault_engines.inputs.values import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Sequence
+    from datetime import datetime
     from os import PathLike
     from pathlib import Path
     from uuid import UUID
 
     from quorumvault._internal import Confirmation
     from quorumvault._io.token import Token
-    from quorumvault._protocol.record import RecordStatus
-    from quorumvault._protocol.registration import Registered
+    from quorumvault._values.record import RecordStatus
+    from quorumvault._values.registration import Registered
     from quorumvault.state_store import StateStore
 
 
 T = TypeVar("T")
+_OMITTED: Final[Any] = ...
 
 
 def _listener(given: object, name: str) -> Endpoint:
-    """From a URL, an Endpoint, or one of the `endpoints` of a connection file."""
+    """Convert a URL, an Endpoint, or an entry of a connection file to a checked Endpoint."""
     fields = dataclasses.asdict(given) if isinstance(given, Endpoint) else given
     fields = {"url": fields} if isinstance(fields, str) else fields
     try:
@@ -98,7 +101,7 @@ def _connect(
     previous: PreviousVault | RetiredVault | None = None,
     timeout_s: float,
     hazmat_identity_ksf: bool,
-    nfd_guess: bool = True,
+    nfd_guess: bool = False,
     signing_keys: Sequence[bytes | str] | None = None,
 ) -> Pool:
     listeners = _arguments.several(endpoints, "endpoints", _listener)
@@ -174,7 +177,8 @@ class AsyncVault:
         hazmat_identity_ksf: skip Argon2. Use it only in tests, because an attacker with the data of
             three data centers could then guess the password offline.
         nfd_guess: retry a wrong password in the Unicode form NFD, which costs a second guess. Only
-            a vault that had clients of version 0.1.0 needs this retry (docs/apps/sdks.md).
+            a vault that had clients of version 0.1.0 needs this retry
+            (docs/reference/older-releases.md).
         signing_keys: the public keys of the five seats, seat 1 first, as bytes or as the text of
             the connection file. Without them, whoever has the vault's TLS keys can pose as the
             vault during a registration, and then guess that password offline.
@@ -197,7 +201,7 @@ class AsyncVault:
         previous: PreviousVault | RetiredVault | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         hazmat_identity_ksf: bool = False,
-        nfd_guess: bool = True,
+        nfd_guess: bool = False,
         signing_keys: Sequence[bytes | str] | None = None,
     ) -> None:
         connect = partial(_connect, timeout_s=timeout_s, hazmat_identity_ksf=hazmat_identity_ksf)
@@ -216,7 +220,10 @@ class AsyncVault:
         self._file = token.file if isinstance(token, SignedToken) else None
         self._has_ranges = bool(self._file and self._file.map and self._file.map.has_ranges)
         self._pools = {self._file: pool}
-        """One for each range of accounts that was used; `for_account` shares them."""
+        """The connection pool for each range of accounts that was used.
+
+        The clients from `for_account` share these pools.
+        """
         self._owns_pools = True
 
     @classmethod
@@ -324,11 +331,11 @@ class AsyncVault:
                 Ask the user first. To keep the key, use `change_password`.
             if_absent: succeed only if the account has no key, not even the same one. The slower of
                 two devices that register at the same time then gets `AlreadyRegistered` too.
-            allow_weak_password: accept a password that has fewer than four characters, or is among
-                the most common ones. A call with `backup_key` accepts it in any case.
+            allow_weak_password: skip the check for a weak password, for example to store a key
+                again under the password that it had.
 
         Raises:
-            ValueError: the password is too weak for a new key; nothing was sent.
+            WeakPassword: ask the user for another password; nothing was sent.
             AlreadyRegistered: replacing the active key is not allowed; nothing was changed.
             Unfinished: the state file has an interrupted registration.
             Conflict, Superseded: another device changed the record first, so this key is not
@@ -360,8 +367,8 @@ class AsyncVault:
         """Change the password, and keep the backup key. A wrong `old` password costs a guess.
 
         Exactly one of the two passwords works at any moment. The call can raise the errors of
-        `recover` and `register`. Without `allow_weak_password`, it refuses a very short or common
-        `new` password before it spends a guess.
+        `recover` and `register`. Without `allow_weak_password`, it refuses a weak `new` password
+        before it spends a guess.
         """
         operation = {
             "type": "change-password",
@@ -405,8 +412,16 @@ class AsyncVault:
                 the same process.
 
         """
+        return (await self.recover_with_id(password)).backup_key
+
+    async def recover_with_id(self, password: str | bytes) -> Recovered:
+        """Recover the key as `recover` does, and also return the id of its registration.
+
+        A device keeps that id for `delete`, so that it never deletes the key of another device.
+        """
         operation = {"type": "recover", "password": core.typed_password(password)}
-        return b64u_decode((await self._account.call(operation))["backup_key"])
+        found = await self._account.call(operation)
+        return Recovered(b64u_decode(found["registration_id"]), b64u_decode(found["backup_key"]))
 
     async def status(self, *, timeout_s: float | None = None) -> RecordStatus:
         """Return the state of the key and the number of guesses left. This costs no guess.
@@ -417,18 +432,56 @@ class AsyncVault:
         outcome = await self._account.call({"type": "status"}, timeout_s, read_only=True)
         return core.status_of(outcome)
 
-    async def delete(self, *, only: bytes | None = None) -> None:
-        """Delete the account's key permanently.
+    async def delete(self, *, only: bytes | None = _OMITTED, final: bool = _OMITTED) -> None:
+        """Delete the account's key. The tenant's backend can undo that for a week.
 
         Args:
-            only: delete the key only if its registration has this 32-byte id.
+            only: delete the key only if its registration has this 32-byte id. A final deletion
+                also succeeds if the account has no key, and then erases any key that is hidden.
+                None deletes any key, but is refused if you also give `final`.
+            final: erase the key at once, and also a key that was deleted earlier, so that nobody
+                can bring it back. Use this if the password or the key has leaked.
 
         Raises:
             Conflict: the record has another registration, or changed during the call.
 
         """
-        only = None if only is None else _arguments.bytes32(only, "only")
-        await self._account.call({"type": "delete", "only": core.encode_binary(only)})
+        if only is None and final is not _OMITTED:
+            raise TypeError(
+                "only is None: give the registration's id. To delete any key, even that of another"
+                " device, leave `only` out"
+            )
+        only = None if only is None or only is _OMITTED else _arguments.bytes32(only, "only")
+        operation = {
+            "type": "delete",
+            "only": core.encode_binary(only),
+            "final": final is not _OMITTED and _arguments.flag(final, "final"),
+        }
+        await self._account.call(operation)
+
+    async def undo_deletion(self, *, since: datetime | None = None) -> RecordStatus:
+        """Bring the deleted key back with the guesses that it had, and return the new status.
+
+        Only the tenant's backend may do this, until the status's `undo_until`. You can repeat the
+        call (docs/apps/undo.md).
+
+        Args:
+            since: leave the key hidden if it was deleted before this time, which needs a zone. The
+                result then has the state "none".
+
+        Raises:
+            Denied: the token may not undo, or the nodes are older than 0.11.0.
+            Conflict: the account has a newer key, or its key was never deleted.
+            NotRegistered: the key is gone, or the account has never had one.
+
+        """
+        start = None if since is None else _arguments.moment(since, "since")
+        try:
+            outcome = await self._account.call({"type": "undo", "since": start}, read_only=True)
+        except Denied as error:
+            extend(error, core.UNDO_NEEDS)
+            raise
+        return core.undone_of(outcome)
 
     async def remove_state(self, *, force: bool = False) -> None:
         """Remove the account's state from this device, for example when the user signs out.
@@ -449,7 +502,7 @@ class AsyncVault:
 
 
 def _with_async_docs(twin: type[T]) -> type[T]:
-    """Let `help()` show the whole text of `AsyncVault`."""
+    """Copy the docstrings of `AsyncVault` to the blocking class, so that `help()` shows them."""
     twin.__doc__ = str(AsyncVault.__doc__).replace("\n\n", f"\n\n    {twin.__doc__}\n", 1)
     for name, method in vars(twin).items():
         if not name.startswith("_"):
@@ -460,7 +513,7 @@ def _with_async_docs(twin: type[T]) -> type[T]:
 @methods_hide_secrets
 @_with_async_docs
 class Vault:
-    """Its calls block; for asyncio, use `AsyncVault`.
+    """Each call of this client blocks until it has ended. For asyncio, use `AsyncVault`.
 
     You may use the client from several threads, and after a fork. Close it, or use `with`.
     """
@@ -478,7 +531,7 @@ class Vault:
         previous: PreviousVault | RetiredVault | None = None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
         hazmat_identity_ksf: bool = False,
-        nfd_guess: bool = True,
+        nfd_guess: bool = False,
         signing_keys: Sequence[bytes | str] | None = None,
     ) -> None:
         self._vault = AsyncVault(
@@ -584,14 +637,22 @@ class Vault:
         """See `AsyncVault.recover`."""
         return self._run(self._vault.recover(password))
 
+    def recover_with_id(self, password: str | bytes) -> Recovered:
+        """See `AsyncVault.recover_with_id`."""
+        return self._run(self._vault.recover_with_id(password))
+
     def status(self, *, timeout_s: float | None = None) -> RecordStatus:
         """See `AsyncVault.status`."""
         timeout_s = None if timeout_s is None else _arguments.seconds(timeout_s, "timeout_s")
         return self._run(self._vault.status(timeout_s=timeout_s), timeout_s)
 
-    def delete(self, *, only: bytes | None = None) -> None:
+    def delete(self, *, only: bytes | None = _OMITTED, final: bool = _OMITTED) -> None:
         """See `AsyncVault.delete`."""
-        self._run(self._vault.delete(only=only))
+        self._run(self._vault.delete(only=only, final=final))
+
+    def undo_deletion(self, *, since: datetime | None = None) -> RecordStatus:
+        """See `AsyncVault.undo_deletion`."""
+        return self._run(self._vault.undo_deletion(since=since))
 
     def remove_state(self, *, force: bool = False) -> None:
         """See `AsyncVault.remove_state`."""
@@ -601,9 +662,10 @@ class Vault:
     def _confirmed_status(
         self, confirmation: Confirmation, timeout_s: float | None = None
     ) -> RecordStatus | None:
-        """The status at two data centers. None in an app's fake that has skipped `Vault.__init__`.
+        """Return the account's status, and ask a second data center to confirm it.
 
-        This avoids `status`, which a subclass may cache.
+        Return None if this object is an app's test double that has skipped `Vault.__init__`. The
+        method does not call `status`, whose result a subclass may cache.
         """
         twin = getattr(self, "_vault", None)
         if not isinstance(twin, AsyncVault):

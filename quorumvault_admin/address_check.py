@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 NEXT_STEP: Final = "follow docs/runbooks/ProbeAddressFailing.md"
 LOOKUP_S: Final = https.LOOKUP_TIMEOUTS * https.TIMEOUT_S
 _NODE_STATUSES: Final = (200, 429, 503)
-"""A node that is busy or not ready has been reached too."""
+"""The HTTP statuses which show that a node was reached, even if it is busy or not ready."""
 _UNIQUE_LOCAL: Final = ipaddress.ip_network("fc00::/7")
 
 
 class AddressResult(NamedTuple):
-    """What was found at one address."""
+    """The result of trying one IP address of a node's host name."""
 
     address: str
     state: Literal["ok", "failed", "not checked"]
@@ -43,8 +43,9 @@ async def try_each(
 ) -> list[AddressResult]:
     """GET the URL at each address of its host.
 
-    The result is empty if the caller's own request shows everything: the lookup fails, or the host
-    has a single address, to which this machine has a route.
+    The result is empty if trying each address would show no more than an ordinary request. That is
+    so if the host is a loopback name, if the lookup fails, or if the host has a single address and
+    this machine has a route to it.
     """
     try:
         host = names.host_of(url)
@@ -66,18 +67,21 @@ async def try_each(
 
 
 def hidden_failures(results: Sequence[AddressResult]) -> list[AddressResult]:
-    """Return the addresses that fail beside one that works. If none works, the node is down."""
+    """Return the addresses that fail although another address of the host works.
+
+    If no address works, the result is empty, because the node is simply down.
+    """
     works = any(each.state == "ok" for each in results)
     return [each for each in results if works and each.state == "failed"]
 
 
 def unchecked(results: Sequence[AddressResult]) -> list[AddressResult]:
-    """Return the addresses about which this machine can say nothing."""
+    """Return the addresses that could not be checked from this machine."""
     return [each for each in results if each.state == "not checked"]
 
 
 def is_out_of_reach(results: Sequence[AddressResult]) -> bool:
-    """Whether this machine can check none of a host's addresses."""
+    """Whether the host has addresses, but none of them could be checked from this machine."""
     return 0 < len(results) == len(unchecked(results))
 
 
@@ -108,7 +112,7 @@ def _result(address: str, source: str, answer: https.HttpResponse | Silent | Non
         return AddressResult(address, "failed", f"it answers with status {answer.status}")
     # Many containers have a private IPv6 address and a default route that leads nowhere.
     is_private = [ipaddress.ip_address(each) in _UNIQUE_LOCAL for each in (source, address)]
-    was_reached = isinstance(answer, https.Rejected) or "refused" in answer.reason
+    was_reached = isinstance(answer, https.Rejected | https.PortClosed)
     if is_private == [True, False] and not was_reached:
         reason = f"this machine has no public IPv6 address, and got: {answer.reason}"
         return AddressResult(address, "not checked", reason)

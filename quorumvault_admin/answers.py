@@ -13,26 +13,26 @@ Level = Literal["info", "warning", "error"]
 
 
 class Drained(Struct, frozen=True):
-    """POST /v1/drain, POST /v1/undrain."""
+    """The answer to POST /v1/drain and to POST /v1/undrain."""
 
     draining: bool
 
 
 class NewLeader(Struct, frozen=True):
-    """POST /v1/leader/transfer."""
+    """The answer to POST /v1/leader/transfer."""
 
     shard: int
     leader: int
 
 
 class Balanced(Struct, frozen=True):
-    """POST /v1/leader/balance: the shards whose leadership the node hands over."""
+    """The answer to POST /v1/leader/balance: the shards whose leadership the node hands over."""
 
     asked: list[int]
 
 
 class Reloaded(Struct, frozen=True):
-    """POST /v1/reload."""
+    """The answer to POST /v1/reload."""
 
     changed: list[str]
     needs_restart: list[str]
@@ -43,7 +43,7 @@ class Event(Struct, frozen=True, omit_defaults=True):
 
     seq: int
     t: str
-    """RFC 3339, UTC, with milliseconds."""
+    """The time of the event, in RFC 3339 format, in UTC and with milliseconds."""
     level: Level
     kind: str
     text: str

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 def content(
     path: Path, *, urls: Sequence[str] = (), allow_missing_pins: bool = False
 ) -> dict[str, Any]:
-    """The app's file for any kind of connection file.
+    """Return the content of an app's connection file, made from any kind of connection file.
 
     Args:
         path: the connection file.
@@ -33,6 +33,7 @@ def content(
     Raises:
         ConnectionFileError: a file cannot be used.
         InvalidInputError: a pin is missing, or the URLs do not fit.
+
     """
     ranges = VaultMap(path).ranges()
     if not allow_missing_pins:
@@ -51,7 +52,7 @@ def content(
 
 
 def encode(file: dict[str, Any]) -> bytes:
-    """The text of the file; raises InvalidInputError if no client would read it."""
+    """Encode an app's connection file; raises InvalidInputError if it is too large for clients."""
     data = f"{json.dumps(file, indent=2)}\n".encode()
     if len(data) > MAX_CONNECTION_BYTES:
         raise InvalidInputError(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 from uuid import UUID
@@ -52,10 +52,13 @@ CALL_TIMEOUT_S: Final = 10.0
 """Long enough for a leadership transfer, which takes up to 5 s."""
 MAX_DETAIL: Final = 400
 """A node's explanation of a refusal is cut to this many characters."""
+NEW_ACCESS: Final = (
+    "get another with 'quorumvault certs issue --operator NAME --role ROLE'; nodes of 0.10.0 "
+    "accept neither viewer nor support (docs/operate/access.md)"
+)
 
 _ERRORS: Final[Mapping[int, type[AdminError]]] = {
     400: InvalidInputError,
-    403: DeniedError,
     404: NotFoundError,
     409: ConflictError,
     413: InvalidInputError,
@@ -100,6 +103,10 @@ class CallRefused(Struct, frozen=True):
     """If the code is `not-leader`, the node that leads the shard, or 0 if that is unknown."""
 
 
+class Denied(Silent):
+    """The node runs, but does not accept the operator's certificate."""
+
+
 class _Endpoint(Struct):
     node: int
     seat: int
@@ -112,6 +119,7 @@ class _Admin(Struct):
     urls: list[str]
     cert_file: str
     key_file: str
+    alertmanager_url: str | None = None
 
 
 class _ConnectionFile(Struct):
@@ -167,6 +175,11 @@ def _parse(content: object, path: Path) -> tuple[_ConnectionFile, list[ClusterNo
     return found, nodes
 
 
+def alertmanager_of(content: object, path: Path) -> str | None:
+    """Return the URL of Alertmanager in the content of a connection file, if it has one."""
+    return _parse(content, path)[0].admin.alertmanager_url
+
+
 def operator_files(path: Path) -> tuple[UUID, Path, Path, Path]:
     """Return a connection file's cluster id, and the paths of its CAs, certificate and key."""
     found, folder = _parse(read_content(path), path)[0], folder_of(path)
@@ -196,6 +209,7 @@ class AdminClient:
         self.name = name
         self.nodes = {each.node: each for each in nodes}
         self.context = context
+        self._kept: dict[int, https.KeptConnection] = {}
 
     @classmethod
     def from_connection(cls, path: Path) -> AdminClient:
@@ -204,7 +218,10 @@ class AdminClient:
 
     @classmethod
     def from_content(cls, content: object, path: Path) -> AdminClient:
-        """The same for a file that is already read, because a pipe can be read only once."""
+        """Like `from_connection`, but for a connection file whose content was already read.
+
+        The file may be a pipe, which can be read only once.
+        """
         found, nodes = _parse(content, path)
         folder = folder_of(path)
         context = https.operator_context(
@@ -251,6 +268,15 @@ class AdminClient:
             known = ", ".join(map(str, self.nodes))
             raise NotFoundError(f"no node {node} in the connection file: it has {known}")
 
+    @contextmanager
+    def keeping_connection(self, node: int) -> Iterator[None]:
+        """Let the calls to this node share one connection."""
+        with closing(https.KeptConnection()) as self._kept[node]:
+            try:
+                yield
+            finally:
+                del self._kept[node]
+
     def call(
         self,
         node: int,
@@ -263,7 +289,16 @@ class AdminClient:
     ) -> bytes | CallRefused | Silent:
         """Call one node. Return the body of its answer, its refusal, or why it did not answer."""
         url = f"{self.nodes[node].admin}{path}"
-        response = https.request(self.context, url, method, data, timeout_s, node, total_s=total_s)
+        response = https.request(
+            self.context,
+            url,
+            method,
+            data,
+            timeout_s,
+            node,
+            total_s=total_s,
+            kept=self._kept.get(node),
+        )
         if isinstance(response, Silent):
             return response
         return response.body if response.status // 100 == 2 else _refused(response)
@@ -332,7 +367,10 @@ class AdminClient:
         )
 
     def _own_invalid_dates(self) -> str:
-        """A node that refuses the operator's certificate does not say why."""
+        """Say whether the operator's certificate has expired or is not valid yet, or return "".
+
+        This is checked here because a node that refuses the certificate does not say why.
+        """
         if path := self._certificate:
             with suppress(InputError):
                 return invalid_dates(str(path), read_certificates(path, "certificate")[0])
@@ -341,19 +379,14 @@ class AdminClient:
     def _failure(self, node: int, call: str, refused: CallRefused) -> AdminError:
         name = self.label(node)
         if refused.status == 403:
-            message = (
-                f"{name} does not accept this operator certificate ({refused.reason}): use "
-                "operator/connection.json of 'cluster create', or 'quorumvault certs issue "
-                "--operator NAME'"
-            )
-        elif refused.code == "not-found":
+            return self.denial(node, refused.reason)
+        if refused.code == "not-found":
             status = self.statuses()[node]
             version = "unknown" if isinstance(status, Silent) else status.version
             return NotFoundError(
                 f"{name} runs version {version}, which does not know {call}: upgrade the node first"
             )
-        else:
-            message = f"{name} refuses: {refused.reason}"
+        message = f"{name} refuses: {refused.reason}"
         if refused.code == "no-quorum":
             return NoQuorumError(message)
         if refused.code == "not-leader":
@@ -362,13 +395,24 @@ class AdminClient:
             return NodeDiskError(message)
         return _ERRORS.get(refused.status, DegradedError)(message)
 
+    def denial(self, node: int, reason: str) -> DeniedError:
+        """The error for a node that answers with 403."""
+        return DeniedError(
+            f"{self.label(node)} does not accept this operator certificate ({reason}): {NEW_ACCESS}"
+        )
+
     def statuses(self) -> dict[int, StatusReport | Silent]:
-        """Ask every node for its status, all at the same time."""
+        """Ask every node for its status, all at the same time.
+
+        It is an error if most nodes deny access, because a healthy vault would then look lost.
+        """
         urls = [f"{each.admin}/v1/status" for each in self.nodes.values()]
         answers = https.get_all(self.context, urls, timeout_s=READ_TIMEOUT_S)
-        return {
-            node: status_of(node, answer) for node, answer in zip(self.nodes, answers, strict=True)
-        }
+        found = {node: status_of(node, x) for node, x in zip(self.nodes, answers, strict=True)}
+        denied = [(node, each.reason) for node, each in found.items() if isinstance(each, Denied)]
+        if len(denied) > len(found) // 2:
+            raise self.denial(*denied[0])
+        return found
 
     def answering(self) -> dict[int, StatusReport]:
         """Return the status of every node that answers."""
@@ -386,7 +430,8 @@ def status_of(node: int, answer: HttpResponse | Silent) -> StatusReport | Silent
     if isinstance(answer, Silent):
         return answer
     if answer.status != 200:
-        return Silent(_refused(answer).reason, bad_certificate=answer.status == 403)
+        reason = _refused(answer).reason
+        return Denied(reason, bad_certificate=True) if answer.status == 403 else Silent(reason)
     try:
         report = decode(answer.body, StatusReport)
     except Unintelligible as error:

@@ -18,11 +18,12 @@ if TYPE_CHECKING:
     from quorumvault_admin.client import AdminClient
 
 TIMEOUT_S: Final = 1.5
-"""Three round trips around the world. Behind a firewall, each try takes this long."""
+"""The time limit for trying a port, which allows for three round trips around the world. If a
+firewall drops the packets, each try takes this long."""
 REPEAT_S: Final = 30.0
 """How often `cluster status --watch` tries again."""
 LOGINS: Final = "users' logins and networks; see the probe and the alerts"
-"""What no status checks."""
+"""The text that tells the operator what `cluster status` never checks."""
 
 
 def try_ports(client: AdminClient) -> dict[int, str]:
@@ -37,10 +38,10 @@ def try_ports(client: AdminClient) -> dict[int, str]:
 
 
 def describe(failures: Mapping[int, str], overview: Overview) -> str:
-    """Name the nodes among `failures` that may be thought to serve clients, if there are any.
+    """Return a note about the nodes that seem to work, but whose client port did not answer.
 
-    Those are the ready nodes, and the running ones that do not answer the operator. Any other node
-    is down or reports its own fault.
+    A node seems to work if it is ready, or if it runs but does not answer the operator. Any other
+    node is down or reports its own fault. The result is empty if there is no such node.
     """
     may_serve = (n for n in overview.nodes if n.ready or (n.running and not n.reachable))
     nodes = sorted(each.node for each in may_serve if each.node in failures)

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 GUIDE: Final = "docs/operate/certificates.md#wrong-clocks"
 TOLERANCE_S: Final = CLOCK_SKEW.total_seconds()
 AGREEING_NODES: Final = 3
-"""It takes this many nodes to overrule this machine's clock, because two may lie."""
+"""At least this many nodes must agree before their time is preferred to this machine's, because up
+to two nodes may lie."""
 LATEST_TIME_S: Final = 2**37
 """A later Unix time cannot be stored in a backup."""
 
@@ -54,9 +55,11 @@ class NodeClocks:
 
     @property
     def correction_s(self) -> float:
-        """What must be added to this machine's time; 0 unless enough nodes contradict it.
+        """The seconds to add to this machine's time in order to get the nodes' time.
 
-        Three nodes differ by at least this much in one direction. Of five, it is the median.
+        It is 0 unless at least three nodes differ from this machine in the same direction, by more
+        than the tolerance. It is then the largest offset that three nodes reach, which for five
+        nodes is the median.
         """
         offsets = sorted(self.ahead_s.values())
         if len(offsets) < AGREEING_NODES:
@@ -66,12 +69,15 @@ class NodeClocks:
 
     @property
     def own_offset_s(self) -> float:
-        """How far this machine's clock is ahead; 0 unless most of the nodes differ from it."""
+        """How many seconds this machine's clock is ahead of the nodes' clocks.
+
+        It is 0 unless most of the nodes disagree with this machine.
+        """
         others = self._differing(0.0)
         return -median_low(others.values()) if len(others) > len(self.ahead_s) / 2 else 0.0
 
     def contradiction(self) -> str:
-        """Describe `own_offset_s`, or return "" if it is 0."""
+        """Describe how this machine's clock differs from most nodes', or return "" if it agrees."""
         if not self.own_offset_s:
             return ""
         others = sorted(self._differing(0.0))
@@ -80,7 +86,7 @@ class NodeClocks:
         return f"{own_clock()} is {offset} {whose} {', '.join(map(str, others))}"
 
     def warnings(self) -> list[str]:
-        """Name each machine whose clock seems wrong, with its offset."""
+        """Return a warning for each machine whose clock seems wrong, with the clock's offset."""
         own, correction_s = self.contradiction(), self.correction_s
         if own and not correction_s:
             return [f"{own}: set the clock that is wrong"]
@@ -102,11 +108,17 @@ class ClockCheck:
     trusted: bool = False
 
     def refusing_only(self, *, when: bool) -> ClockCheck:
-        """Return the check for a command that can do lasting harm only under this condition."""
+        """Return this check if `when` is true, and otherwise a check that only warns.
+
+        `when` says whether the command could do lasting harm with a wrong clock.
+        """
         return self if when else replace(self, trusted=True)
 
     def against_nodes(self, statuses: Mapping[int, StatusReport | Silent]) -> None:
-        """Doubt a clock that most answering nodes contradict. One node causes only a warning."""
+        """Refuse this machine's clock if most of the answering nodes disagree with it.
+
+        If only one node answers, or only a minority disagrees, this only warns.
+        """
         clocks = NodeClocks.of(statuses)
         if found := clocks.contradiction():
             self.refusing_only(when=len(clocks.ahead_s) > 1).doubt(found)
@@ -115,9 +127,10 @@ class ClockCheck:
                 self.warn(warning)
 
     def against_certificates(self, issued: Mapping[str, dt.datetime]) -> None:
-        """Doubt a clock that is behind one of the times at which these certificates were issued.
+        """Refuse this machine's clock if it is earlier than the issue time of a certificate.
 
-        A clock that is ahead cannot be told from an old certificate.
+        A clock that is ahead cannot be detected here, because the certificates would merely look
+        old.
         """
         offsets = ((time.time() - at.timestamp(), name) for name, at in issued.items())
         ahead_s, name = min(offsets, default=(0.0, ""))
@@ -128,7 +141,7 @@ class ClockCheck:
             )
 
     def doubt(self, finding: str, outcome: str = "nothing was changed") -> None:
-        """Refuse or warn because of this difference between two clocks."""
+        """Raise an error about a clock difference, or only warn if the clock is `trusted`."""
         if not self.trusted:
             raise InvalidInputError(
                 f"{finding}, so {outcome}: set the clock, or if it is right, repeat the"
@@ -154,7 +167,7 @@ def invalid_dates(name: str, certificate: x509.Certificate) -> str:
 
 
 def clock_from(start: float) -> Callable[[], float]:
-    """Return a clock that begins at this Unix time. Setting this machine's does not move it."""
+    """Return a clock that starts at this Unix time, and ignores changes to the system clock."""
     zero = start - time.monotonic()
     return lambda: zero + time.monotonic()
 

@@ -29,9 +29,11 @@ class OwnFields(msgspec.Struct, frozen=True):
 
     nfd_guess: bool = True
     signing_keys: Any = None
-    """Not validated here, so that a mistyped key neither gets lost nor stops a repair."""
+    """The seats' public signing keys. They are not validated here, so that a mistyped key is
+    neither dropped nor stops a command that repairs the vault."""
     misspelt: dict[str, Any] = {}
-    """Kept as they are, because they may be the only copy of the signing keys."""
+    """The fields whose names look misspelt. They are kept unchanged, because they may hold the only
+    copy of the signing keys."""
 
 
 def path_in(directory: Path) -> Path:
@@ -59,7 +61,11 @@ def own_fields(directory: Path) -> OwnFields:
 
 
 def warn_if_missing(directory: Path, warn: Callable[[str], None]) -> None:
-    """Say that a file which is made from `cluster.json` alone protects its clients less."""
+    """Warn if the directory has no connection file.
+
+    The new file is then made from `cluster.json` alone, so it lacks the signing keys that protect
+    clients.
+    """
     path = path_in(directory)
     if not path.exists():
         warn(

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from cluster.levels import HIGHEST_LEVEL
+from cluster.limits import UNDO_S
 from cluster.membership.cluster_file import (
     DAY_S,
     MAX_DC_CHARS,
@@ -35,6 +36,7 @@ from cluster.membership.cluster_file import (
     split_address,
 )
 from cluster.transport import certificates
+from cluster.transport.certificates import SERVICES_OPERATOR, OperatorIdentity
 from cluster.types import NodeId, Seat
 from hsm import ceremony
 from quorumvault_admin import connection_file
@@ -69,6 +71,8 @@ ADMIN_PORT: Final = 9443
 OPS_PORT: Final = 9090
 SEATS: Final = 5
 THRESHOLD: Final = 3
+COORDINATOR: Final = OperatorIdentity("operator", "admin")
+BACKUP_SERVICE: Final = OperatorIdentity(SERVICES_OPERATOR, "backup")
 
 
 @dataclass(frozen=True)
@@ -145,7 +149,10 @@ def write_words(folder: Path, words: Mapping[int, Sequence[str]]) -> None:
 
 
 def _sync_folders(root: Path, *inside: Path) -> None:
-    """Make the names of new files durable, and the name of `root`, which may be new too."""
+    """Fsync each folder in `inside`, then `root` and its parent.
+
+    This makes new entries in these folders survive a crash.
+    """
     for folder in (*inside, root, root.absolute().parent):
         with suppress(PermissionError):  # We may lack read permission for the parent.
             sync_directory(folder)
@@ -175,7 +182,7 @@ def issue_for_node(
 
     The certificate names the node's seat and the vault's restore epoch. `also` adds host names.
     """
-    issued = certificates.issue(
+    return certificates.issue(
         authority,
         uri=certificates.node_uri(cluster.cluster_id, entry.id),
         hosts=sorted({*hosts_of(entry), *also}),
@@ -186,23 +193,18 @@ def issue_for_node(
         restore_epoch=cluster.epoch,
         key=key,
     )
-    if not entry.known_as:
-        return issued
-    # The way back needs this second certificate, because 0.9.0 does not start without it.
-    alias = certificates.node_uri(cluster.cluster_id, entry.known_as)
-    return certificates.with_alias(authority, issued, alias)
 
 
 def issue_for_operator(
     authority: Authority,
     cluster_id: uuid.UUID,
-    name: str,
+    operator: OperatorIdentity,
     days: int = CERTIFICATE_DAYS,
     *,
     key: EllipticCurvePublicKey | None = None,
 ) -> Issued:
     """A new certificate and key for an operator, or only a certificate for `key`."""
-    uri = certificates.operator_uri(cluster_id, name)
+    uri = certificates.operator_uri(cluster_id, operator.name, operator.role)
     return certificates.issue(
         authority, uri=uri, hosts=(), days=days, server=False, client=True, key=key
     )
@@ -222,6 +224,7 @@ def create_cluster(
     shards: int = DEFAULT_SHARDS,
     limit: int = DEFAULT_LIMIT,
     grace_s: int = DEFAULT_GRACE_S,
+    undo_s: int = UNDO_S,
     hand_out: Callable[[Mapping[int, Sequence[str]]], None] = lambda _words: None,
 ) -> Created:
     """Generate all keys, hand out the mnemonics, issue certificates, and write the directory.
@@ -254,6 +257,7 @@ def create_cluster(
         check_values={key: value.hex() for key, value in ceremony_result.check_values.items()},
         opaque_public_key=b64u_encode(ceremony_result.opaque_public_key),
         stated_level=HIGHEST_LEVEL,
+        stated_undo_s=msgspec.UNSET if undo_s == UNDO_S else undo_s,
     )
     parse(msgspec.json.encode(cluster))  # refuse mistakes before anything is written
     hand_out(ceremony_result.shares)
@@ -265,7 +269,7 @@ def create_cluster(
         write_pair(directory / "nodes" / str(entry.id), issue_for_node(authority, cluster, entry))
         package = directory / "seats" / f"seat-{entry.seat}.package"
         write_private(package, ceremony_result.packages[entry.seat])
-    write_pair(directory / "operator", issue_for_operator(authority, cluster_id, "operator"))
+    write_pair(directory / "operator", issue_for_operator(authority, cluster_id, COORDINATOR))
     signing_keys = [b64u_encode(key) for key in ceremony_result.signing_keys]
     own = connection_file.OwnFields(nfd_guess=False, signing_keys=signing_keys)
     connection_file.write(directory, cluster, own)

@@ -44,7 +44,7 @@ ADMIN_PATHS: Final = {
 OPS_PATHS: Final = {"readyz.txt": "/readyz?verbose", "metrics.txt": "/metrics"}
 CLIENT_PATHS: Final = {"vault.json": "/v1/vault"}
 ANY_STATUS: Final = "/readyz.txt"
-"""This file is kept even if the HTTP status is an error."""
+"""The part of a bundle that is kept even if the node answered it with an HTTP error status."""
 _SECRETS: Final = (
     (re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----"), "a private key"),
     # The lookbehind keeps the search linear on hostile input.
@@ -95,7 +95,7 @@ class Manifest(Struct, frozen=True):
     """A description of the bundle."""
 
     made: str
-    """RFC 3339, UTC."""
+    """When the bundle was made, in RFC 3339 format and in UTC."""
     cluster: str
     version: str
     python: str
@@ -132,7 +132,7 @@ def write_bundle(client: AdminClient, output: Path | None) -> tuple[Path, list[B
 
 
 def urls(node: ClusterNode) -> Iterator[tuple[str, str]]:
-    """The file name and the URL of every part of one node."""
+    """Yield each URL to fetch from a node, after the name that its answer has in the bundle."""
     for base, paths in (
         (node.admin, ADMIN_PATHS),
         (node.ops, OPS_PATHS),
@@ -144,7 +144,7 @@ def urls(node: ClusterNode) -> Iterator[tuple[str, str]]:
 
 
 def part(node: int, file: str, url: str, answer: HttpResponse | Silent) -> BundleFile:
-    """The manifest entry for one answer."""
+    """Return the entry in the bundle's manifest that describes one answer of a node."""
     if isinstance(answer, Silent):
         return BundleFile(file, node, url, None, 0, None, None, missing=answer.reason)
     missing = suspicion(answer.body)

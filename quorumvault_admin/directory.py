@@ -142,7 +142,8 @@ def hand_out(
 ) -> list[int]:
     """Send the cluster file to `nodes`, and return those that did not accept it.
 
-    `report` gets one line for each node. `news` names what is new in the file, such as "level 4".
+    `report` gets a message for each node, which says whether the node accepted the file. `news`
+    names what is new in the file, such as "level 4".
     """
     data = encode(cluster)
     failed: list[int] = []

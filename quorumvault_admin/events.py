@@ -27,7 +27,7 @@ LEVELS: Final = ("info", "warning", "error")
 
 @dataclass(frozen=True)
 class NewEvents:
-    """The new events of one answer."""
+    """The events in one answer of a node that had not been read before."""
 
     events: list[Event] = field(default_factory=list)
     remark: str = ""
@@ -48,7 +48,10 @@ class Reader:
         return f"/v1/events?after={after}&limit={PAGE}"
 
     def read(self, answer: Events) -> NewEvents:
-        """Return the events in `answer` that were not read before. Request it with `path`."""
+        """Return the events in `answer` that were not read before.
+
+        `answer` must be the node's answer to a request for the URL path that `path` gives.
+        """
         last = self._last
         if last is None:
             return self._page(answer.events, answer.newest)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Finalized:
-    """The result of `raise_level`."""
+    """The vault's level after finalizing an upgrade, and which nodes have accepted that level."""
 
     level: int
     changed: list[int]

@@ -1,20 +1,23 @@
-"""Asks the nodes where their guesses come from."""
+"""Asks the nodes where their guesses and refused requests come from."""
 
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
-from node.monitoring.guess_sources import BusiestSources, GuessSource, busiest
+from node.monitoring.guess_sources import BusiestSources, merged
 from quorumvault_admin.errors import AdminError
 
 if TYPE_CHECKING:
     from quorumvault_admin.client import AdminClient
 
 
-def busiest_sources(client: AdminClient) -> tuple[list[GuessSource], list[AdminError]]:
-    """Return the busiest sources of the whole vault, and the errors of the nodes that failed."""
-    sources: list[GuessSource] = []
+def busiest_sources(client: AdminClient) -> tuple[BusiestSources, list[AdminError]]:
+    """Ask all nodes which client addresses send the most guesses and refused requests.
+
+    Return the merged answers, and the errors of the nodes that failed.
+    """
+    reports = []
     failures = []
     with ThreadPoolExecutor() as pool:
         answers = [
@@ -23,7 +26,7 @@ def busiest_sources(client: AdminClient) -> tuple[list[GuessSource], list[AdminE
         ]
     for answer in answers:
         try:
-            sources += answer.result().sources
+            reports.append(answer.result())
         except AdminError as error:
             failures.append(error)
-    return busiest(sources), failures
+    return merged(reports), failures

@@ -1,7 +1,8 @@
 """HTTP requests to the listeners of nodes, limited in time and size.
 
-A request uses no proxy, follows no redirect and is never repeated. Each has its own connection, so
-a node that is slow, broken or hostile cannot disturb the requests to other nodes.
+A request uses no proxy, follows no redirect and is never repeated. Each has its own connection, or
+one that is kept for its node. So a node that is slow, broken or hostile cannot disturb the requests
+to other nodes.
 
 The functions block. Each call runs its own event loop in a thread, so it works in any thread, even
 in one that already runs an event loop.
@@ -20,7 +21,7 @@ import socket
 import ssl
 import threading
 import time
-from concurrent.futures import Future
+from concurrent.futures import CancelledError, Future
 from dataclasses import dataclass, replace
 from itertools import zip_longest
 from queue import SimpleQueue
@@ -49,9 +50,11 @@ T = TypeVar("T")
 
 TIMEOUT_S: Final = 5.0
 TOTAL_TIMEOUTS: Final = 2
-"""The timeout applies to each read. A whole answer may take this many times as long."""
+"""The timeout of a request applies to each read. The whole answer may take this multiple of the
+timeout."""
 LOOKUP_TIMEOUTS: Final = 4
-"""A name lookup comes first, and may take this many timeouts. Each silent name server costs 5 s."""
+"""The name lookup before a request may take this multiple of the request's timeout, because each
+name server that does not answer costs 5 s."""
 MAX_BYTES: Final = 4 << 20
 """The size limit of an answer. A status with 256 shards has 200 KiB, the metrics 100 KiB."""
 MAX_REASON: Final = 200
@@ -84,6 +87,10 @@ class OtherNode(Silent):
     """The listener has the certificate of another node, so nothing was sent to it."""
 
 
+class PortClosed(Silent):
+    """The host was reached, and has refused the connection."""
+
+
 class Stalled(Silent):
     """The listener accepted the connection, but TLS did not finish in time."""
 
@@ -95,10 +102,15 @@ class Rejected(Silent):
 CLOSED_AFTER_HANDSHAKE: Final = Rejected(
     "Remote end closed connection without response", bad_certificate=True
 )
-"""With TLS 1.3, this can be all that the operator learns when a node rejects their certificate."""
+"""The failure for a connection that was closed right after the handshake. With TLS 1.3, this may be
+the only sign that a node has rejected the operator's certificate."""
 
 
-class Expired(Rejected):
+class TlsRefused(Rejected):
+    """The listener has shown a certificate that was refused, or has sent a TLS alert."""
+
+
+class Expired(TlsRefused):
     """The listener's certificate has expired, so nothing was sent to it."""
 
 
@@ -119,6 +131,7 @@ class _Server:
     url: str
     node: int | None
     address: str | None = None
+    kept: KeptConnection | None = None
 
     def check(self, tls: ssl.SSLObject) -> None:
         if self.node is not None and _owner(tls) != f"node {self.node}":
@@ -133,6 +146,37 @@ class _UnansweredError(Exception):
         self.answer = answer
 
 
+class KeptConnection:
+    """A connection to one node for a series of requests, one at a time."""
+
+    def __init__(self) -> None:
+        self.session: aiohttp.ClientSession | None = None
+        self._closed: Future[None] = Future()
+        loop: Future[asyncio.AbstractEventLoop] = Future()
+
+        async def serve() -> None:
+            loop.set_result(asyncio.get_running_loop())
+            await asyncio.wrap_future(self._closed)
+            if self.session is not None:
+                await self.session.close()
+
+        self._serving = _start(serve())
+        self._serving.add_done_callback(lambda _: loop.cancel())
+        try:
+            self._loop = loop.result()
+        except CancelledError:
+            self._serving.result()  # Raises the reason why no event loop has started.
+
+    def start(self, work: Coroutine[None, None, T]) -> Future[T]:
+        """Start `work` in the event loop that has the connection."""
+        return asyncio.run_coroutine_threadsafe(work, self._loop)
+
+    def close(self) -> None:
+        """Close the connection, and end a request that is under way."""
+        self._closed.set_result(None)
+        self._serving.result()
+
+
 def request(
     context: ssl.SSLContext,
     url: str,
@@ -142,6 +186,7 @@ def request(
     node: int | None = None,
     *,
     total_s: float | None = None,
+    kept: KeptConnection | None = None,
 ) -> HttpResponse | Silent:
     """Send one request. A failure is returned, not raised.
 
@@ -151,11 +196,11 @@ def request(
     limits = _limits(timeout_s, MAX_BYTES, total_s)
 
     async def send() -> HttpResponse | Silent:
-        server = _Server(context, url, node)
-        failure = await _look_up(server, timeout_s)
+        server = _Server(context, url, node, kept=kept)
+        failure = None if kept and kept.session else await _look_up(server, timeout_s)
         return failure or await _exchange(server, method, data, limits)
 
-    return _start(send()).result()
+    return (kept.start if kept else _start)(send()).result()
 
 
 def get_all(
@@ -236,7 +281,10 @@ def _start(work: Coroutine[None, None, T]) -> Future[T]:
 
 
 async def _look_up(server: _Server, timeout_s: float) -> Silent | None:
-    """Look up the host before the time of a request begins to run, and return any failure."""
+    """Look up the server's host name, and return the failure if there is one.
+
+    This is done before the request's timeout starts, so that a slow lookup does not use it up.
+    """
     try:
         if host := server.address or names.host_of(server.url):
             await names.look_up(host, LOOKUP_TIMEOUTS * timeout_s)
@@ -269,16 +317,20 @@ async def _send(
     connect_s: float,
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     """Send a request and yield its response. Every failure raises `_UnansweredError`."""
-    session = http_client.new_session(
+    kept = server.kept
+    session = (kept and kept.session) or http_client.new_session(
         check=server.check,
         addresses=[server.address] if server.address else [],
-        timeout=aiohttp.ClientTimeout(
-            total=limits.total_s,
-            sock_connect=connect_s,
-            sock_read=limits.read_s,
-            ceil_threshold=math.inf,  # Do not round the timeouts up to whole seconds.
-        ),
+        pool_size=1 if kept else 0,
         middlewares=[_without_retry],
+    )
+    if kept:
+        kept.session = session
+    timeout = aiohttp.ClientTimeout(
+        total=limits.total_s,
+        sock_connect=connect_s,
+        sock_read=limits.read_s,
+        ceil_threshold=math.inf,  # Do not round the timeouts up to whole seconds.
     )
     try:
         if not server.url.lower().startswith(("http://", "https://")):
@@ -289,6 +341,7 @@ async def _send(
             server.url,
             data=body,
             ssl=server.context,
+            timeout=timeout,
             allow_redirects=False,
             skip_auto_headers=["Content-Type"],
         ) as response:
@@ -305,7 +358,8 @@ async def _send(
     except (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError, ValueError) as error:
         raise _UnansweredError(_silent(error)) from error
     finally:
-        await session.close()
+        if not kept:
+            await session.close()
 
 
 def _limits(read_s: float, size: int, total_s: float | None = None) -> StreamLimits:
@@ -361,15 +415,23 @@ def _silent(error: BaseException) -> Silent:
         return Expired(cut(text, MAX_REASON), bad_certificate=True)
     if getattr(error, "verify_code", None) == X509_V_ERR_CERT_NOT_YET_VALID:
         text += f"; this machine's clock says {time.strftime('%Y-%m-%d', time.gmtime())}"
-    rejected = isinstance(error, ssl.SSLError | ConnectionResetError | BrokenPipeError)
     # Only OpenSSL's own words tell whether an alert is about a certificate.
     is_bad = isinstance(error, ssl.SSLError) and "certificate" in str(error).lower()
     reason = cut(text, MAX_REASON) or type(error).__name__
-    return (Rejected if rejected else Silent)(reason, bad_certificate=is_bad)
+    return _kind_of(error)(reason, bad_certificate=is_bad)
+
+
+def _kind_of(error: BaseException) -> type[Silent]:
+    if isinstance(error, ssl.SSLError):
+        code = getattr(error, "reason", None) or ""  # OpenSSL's, such as TLSV1_ALERT_UNKNOWN_CA
+        return TlsRefused if {"ALERT", "CERTIFICATE"} & set(code.split("_")) else Rejected
+    if isinstance(error, ConnectionResetError | BrokenPipeError):
+        return Rejected
+    return PortClosed if getattr(error, "errno", None) == errno.ECONNREFUSED else Silent
 
 
 def _owner(tls: ssl.SSLObject) -> str:
-    """Return whose certificate the server has shown, such as `node 3`.
+    """Return the name of the node whose certificate the server has shown, such as `node 3`.
 
     The cluster id is not compared, because a node of another cluster refuses our certificate.
     """

@@ -21,7 +21,7 @@ RETRY_AFTER_S: Final = 1.0
 
 @dataclass(frozen=True)
 class ShardTransfer:
-    """The result for one shard."""
+    """The result of moving the leadership of one shard to another node."""
 
     shard: int
     before: int | None

@@ -10,7 +10,11 @@ from quorumvault_engines.tls import new_context
 
 
 def ask(address: tuple[str, int], page: str) -> tuple[str, https.HttpResponse | Silent]:
-    """Return the page's URL, and the answer or the first failure."""
+    """GET the path `page` from the listener of this machine that is bound to `address`.
+
+    Each local address at which the listener may be reached is tried in turn. Return the URL that
+    answered and its answer, or else the first URL and its failure.
+    """
     host, port = address
     failures = []
     for each in local_hosts(host):

@@ -1,6 +1,7 @@
 """Reaches the node of this machine without an operator's certificate.
 
-The ops listener tells how the node is, and the lock of its data directory whether it runs.
+The ops listener reports the node's state. The lock on the data directory shows whether the node
+runs.
 """
 
 from __future__ import annotations
@@ -51,7 +52,11 @@ def configuration(path: Path) -> NodeConfig:
 
 
 def ops_address(path: Path) -> tuple[str, int]:
-    """Read only `listen.ops`, because a node goes on running while other settings are invalid."""
+    """Return the address of the node's ops listener.
+
+    Only `listen.ops` is read, because a node keeps running even if other settings in its file are
+    invalid.
+    """
     address = os.environ.get("QUORUMVAULT_LISTEN_OPS")
     if not address:
         with translating({node_toml.ConfigError: InvalidInputError}):
@@ -70,7 +75,7 @@ def metrics(address: tuple[str, int], names: Sequence[str]) -> list[str]:
     """Return the samples whose names begin with one of `names`, or all of them.
 
     Raises:
-        NotFoundError: a name matches no metric. One that only has no samples yet is no error.
+        NotFoundError: a name matches no metric. A metric without samples still counts.
 
     """
     answer = get(address, "/metrics")
@@ -165,7 +170,10 @@ def reload(config: NodeConfig) -> dt.datetime:
 
 
 def _reload_result(address: tuple[str, int], since: float) -> str | None:
-    """The result of a reload that began after `since`; an earlier one may have read older files."""
+    """Return the result of the last reload if it began at or after `since`, and otherwise None.
+
+    An earlier reload does not count, because it may have read older files.
+    """
     lines = metrics(address, ["sighup_timestamp_seconds"])
     began, result = max((float(line.rpartition(" ")[2]), line.split('"')[1]) for line in lines)
     return result if began >= since else None

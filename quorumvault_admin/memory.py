@@ -12,7 +12,8 @@ from quorumvault._cores import control_groups
 def available_memory() -> int:
     """The machine's available memory in bytes, or less if a control group has a lower limit.
 
-    What the group uses already counts as available, because it is the node and its page cache.
+    Memory that the control group already uses is not subtracted from its limit, because that memory
+    belongs to the node and its page cache.
     """
     available = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     with contextlib.suppress(OSError, ValueError, StopIteration):

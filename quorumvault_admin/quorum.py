@@ -1,7 +1,8 @@
 """Decides whether a node may be restarted, for `site apply` and for `cluster deploy`.
 
-A site's own node tells how the vault is, so no site needs an operator's key. Its answer is that of
-/console/state.json. Only a few fields are read, because the node may run another release.
+The node on the same machine reports the state of the whole vault, so no site needs an operator's
+key. The report comes from /console/state.json. Only a few fields are read, because the node may run
+another release.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class _View(Struct):
 
 
 class NodeState(Struct):
-    """One node, as the site's own node sees it."""
+    """The state of one node, as reported by the node that was asked."""
 
     node: int
     dc: str
@@ -47,7 +48,7 @@ class NodeState(Struct):
 
     @classmethod
     def of(cls, line: NodeLine, status: StatusReport | Silent | None) -> Self:
-        """The same from what an operator's key gets."""
+        """Build the state from the overview and status that an operator's client has fetched."""
         checks = status.checks if isinstance(status, StatusReport) else {}
         view = _View(_Status({name: _Check(each.ok) for name, each in checks.items()}))
         return cls(line.node, line.dc, line.reachable, line.state, line.detail, view)
@@ -59,12 +60,12 @@ class NodeState(Struct):
 
     @property
     def is_broken(self) -> bool:
-        """Whether it says that it has a fault. A silent or drained node may be working."""
+        """Whether the node reports a fault. An unreachable or drained node does not count."""
         return self.reachable and self.state not in ("ready", "drained")
 
     @property
     def has_lost_files(self) -> bool:
-        """Whether its process has the only copy of its data."""
+        """Whether the node's open files were deleted, so that a restart would lose their data."""
         files = self.view.status.checks.get("files") if self.view else None
         return files is not None and not files.ok
 
@@ -88,14 +89,15 @@ class Survey(Struct):
 
 
 def restart_obstacle(survey: Survey | None, *, force: bool) -> str:
-    """Say why the running node that was asked must not be restarted now; empty if it may be.
+    """Return why the surveyed node must not be restarted now, or "" if it may be.
 
-    A node that works is restarted only while all others are ready. A broken one is also restarted
-    while the ready ones are a quorum, because that may repair it. Settings that differ between the
-    nodes do not count.
+    A working node is restarted only while all others are ready. A broken node may also be restarted
+    while the ready nodes form a quorum, because the restart may repair it. Settings that differ
+    between the nodes are no obstacle.
 
     Raises:
-        DegradedError: the node's process has the only copy of its data. `force` does not help.
+        DegradedError: files that the node keeps open are gone, so a restart would lose their data.
+            `force` does not override this.
 
     """
     if survey and survey.own.has_lost_files:
@@ -118,7 +120,7 @@ def restart_obstacle(survey: Survey | None, *, force: bool) -> str:
 
 
 def parse(data: bytes) -> Survey | None:
-    """Return None unless this is a node's answer."""
+    """Decode a node's /console/state.json, or return None if the data is something else."""
     try:
         survey = msgspec.json.decode(data, type=Survey)
     except msgspec.DecodeError:

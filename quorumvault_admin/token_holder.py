@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Holder(NamedTuple):
-    """The node for which a token was provisioned."""
+    """The node for which an HSM token was provisioned."""
 
     node: int
     life_id: UUID
@@ -44,7 +44,10 @@ class Holder(NamedTuple):
 
 
 def read_holder(settings: HsmSettings) -> Holder | None:
-    """Read the token's stamp; None if it is missing or damaged. Raises HsmError."""
+    """Return the node that the HSM token's stamp names; raises HsmError.
+
+    Return None if the stamp is missing or damaged.
+    """
 
     def read(token: OpenToken) -> Holder | None:
         try:

@@ -14,14 +14,14 @@ from quorumvault_cli.output import print_message
 def bench(
     *,
     connection: TenantConnection,
-    clients: Annotated[int, typer.Option(min=1, max=10_000, help="Concurrent clients.")] = 64,
-    seconds: Annotated[float, typer.Option(min=1, max=3600, help="Seconds per run.")] = 10.0,
-    processes: Annotated[int, typer.Option(min=1, max=64, help="Client processes.")] = 1,
-    runs: Annotated[int, typer.Option(min=1, max=99, help="The number of runs.")] = 3,
+    clients: Annotated[int, typer.Option(ge=1, le=10_000, description="Concurrent clients.")] = 64,
+    seconds: Annotated[float, typer.Option(ge=1, le=3600, description="Seconds per run.")] = 10.0,
+    processes: Annotated[int, typer.Option(ge=1, le=64, description="Client processes.")] = 1,
+    runs: Annotated[int, typer.Option(ge=1, le=99, description="The number of runs.")] = 3,
     accounts: Annotated[
         int,
         typer.Option(
-            min=1, max=1_000_000, help="Accounts to register, at least one for each client."
+            ge=1, le=1_000_000, description="Accounts to register, at least one for each client."
         ),
     ] = 5000,
 ) -> None:

@@ -1,11 +1,11 @@
-"""``quorumvault certs``: issue, renew, list and show certificates; rotate the authority."""
+"""``quorumvault certs``: issue, renew, withdraw and show certificates; rotate the authority."""
 
 from __future__ import annotations
 
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import typer
 
@@ -25,26 +25,40 @@ ENDS_SOON_DAYS: Final = 30
 Days = Annotated[
     int | None,
     typer.Option(
-        min=1,
-        max=3650,
-        help="Days until the certificate expires. iOS and macOS refuse a node with over 825.",
+        ge=1,
+        le=3650,
+        description="Days until the certificate expires. iOS and macOS refuse a node with "
+        "over 825.",
         show_default="398 for seat 1, 391 for seat 2, and so on, to stagger expiry",
     ),
 ]
-Directory = Annotated[Path, typer.Argument(help="The cluster directory, with offline/ca.key.")]
+Directory = Annotated[
+    Path, typer.Argument(description="The cluster directory, with offline/ca.key.")
+]
 
 
 @app.command("issue")
 def issue(
     directory: Directory,
-    out: Annotated[Path, typer.Option(help="A new folder for cert.pem and key.pem.")],
-    node: Annotated[int | None, typer.Option(help="The node's id.")] = None,
-    operator: Annotated[str | None, typer.Option(help="The operator's name.")] = None,
+    out: Annotated[Path, typer.Option(description="A folder for cert.pem and key.pem.")],
+    node: Annotated[int | None, typer.Option(description="The node's id.")] = None,
+    operator: Annotated[str | None, typer.Option(description="The operator's name.")] = None,
+    role: Annotated[
+        Literal["viewer", "support", "backup", "admin"] | None,
+        typer.Option(
+            description="The operator's rights: to read the vault's health, to read one account's "
+            "history, to make backups, or to do everything.",
+            show_default="backup for services, the role of a replaced certificate, or viewer",
+        ),
+    ] = None,
     days: Days = None,
     authority_key: AuthorityKey = None,
     trust_clock: TrustClock = False,
 ) -> None:
-    """Issue a certificate for a node or for an operator."""
+    """Issue a certificate for a node or for an operator.
+
+    The folder must be new, or have the same operator's certificate, which is then replaced.
+    """
     from quorumvault_admin.certs import issuing
     from quorumvault_admin.clock import ClockCheck
 
@@ -54,8 +68,10 @@ def issue(
         node=node,
         operator=operator,
         days=days,
+        role=role,
         authority_key=authority_key,
         clock=ClockCheck(print_warning, trust_clock),
+        report=print_message,
     )
     print_message(f"{uri}: {out}/cert.pem and {out}/key.pem, valid for {days} days")
     warn_if_too_long(out / "cert.pem")
@@ -63,15 +79,38 @@ def issue(
     hand_out_changes(directory)
 
 
+@app.command("withdraw")
+def withdraw(
+    directory: Annotated[Path, typer.Argument(description="The cluster directory.")],
+    operator: Annotated[
+        list[str] | None, typer.Option(description="The operator's name. It may be repeated.")
+    ] = None,
+    trust_clock: TrustClock = False,
+) -> None:
+    """Make all nodes refuse the certificates that an operator has got so far.
+
+    It needs no CA key, and a certificate that is issued afterwards works. With an external CA,
+    first revoke the operator's credential there. Without --operator, the command sends the earlier
+    withdrawals again. The exit code is 4 if a node has not got them.
+    """
+    from quorumvault_admin.certs import withdrawing
+    from quorumvault_admin.clock import ClockCheck
+
+    clock = ClockCheck(print_warning, trust_clock)
+    withdrawing.withdraw(directory, operator or (), clock, print_message)
+
+
 @app.command("sign")
 def sign(
-    directory: Annotated[Path, typer.Argument(help="The cluster directory.")],
-    requests: Annotated[list[Path], typer.Argument(help="Files of 'quorumvault site request'.")],
+    directory: Annotated[Path, typer.Argument(description="The cluster directory.")],
+    requests: Annotated[
+        list[Path], typer.Argument(description="Files of 'quorumvault site request'.")
+    ],
     fingerprint: Annotated[
         list[str] | None,
         typer.Option(
-            help="Whose request has which fingerprint, instead of a question: seat1=FINGERPRINT to "
-            "seat5=FINGERPRINT, or services=FINGERPRINT. Give one for each."
+            description="Whose request has which fingerprint, instead of a question: "
+            "seat1=FINGERPRINT to seat5=FINGERPRINT, or services=FINGERPRINT. Give one for each."
         ),
     ] = None,
     authority_key: AuthorityKey = None,
@@ -101,36 +140,41 @@ def sign(
 
 @app.command("renew")
 def renew(
-    directory: Annotated[Path | None, typer.Argument(help="The cluster directory.")] = None,
-    node: Annotated[int | None, typer.Option(help="Renew this node's certificate.")] = None,
+    directory: Annotated[Path | None, typer.Argument(description="The cluster directory.")] = None,
+    node: Annotated[int | None, typer.Option(description="Renew this node's certificate.")] = None,
     operator: Annotated[
-        str | None, typer.Option(help="Renew this operator's certificate, in operator/.")
+        str | None, typer.Option(description="Renew this operator's certificate, in operator/.")
     ] = None,
     every: Annotated[
-        bool, typer.Option("--all", help="Renew the certificates of all nodes and the operator.")
+        bool,
+        typer.Option("--all", description="Renew the certificates of all nodes and the operator."),
     ] = False,
     folder: Annotated[
         Path | None,
         typer.Option(
-            help="Look for the certificate and its key in this folder.",
+            description="Look for the certificate and its key in this folder.",
             exists=True,
             file_okay=False,
         ),
     ] = None,
     config: Annotated[
-        Path | None, typer.Option(help="Renew the certificate that this node.toml names.")
+        Path | None, typer.Option(description="Renew the certificate that this node.toml names.")
     ] = None,
     connection: Annotated[
         Path | None,
-        typer.Option(help="Renew the operator's certificate that this connection file names."),
+        typer.Option(
+            description="Renew the operator's certificate that this connection file names."
+        ),
     ] = None,
     if_due: Annotated[
         bool,
-        typer.Option("--if-due", help="Renew only certificates that are due."),
+        typer.Option("--if-due", description="Renew only certificates that are due."),
     ] = False,
     sign_command: Annotated[
         str | None,
-        typer.Option(help="Sign with this command, which reads a CSR and prints a PEM chain."),
+        typer.Option(
+            description="Sign with this command, which reads a CSR and prints a PEM chain."
+        ),
     ] = None,
     authority_key: AuthorityKey = None,
     days: Days = None,
@@ -231,7 +275,8 @@ _INSTRUCTIONS: Final[dict[str, tuple[str, ...]]] = {
         ),
         (
             "Hand out operator/ again. Replace the certificates of all other operators and of the "
-            "backup service with 'quorumvault certs issue {dir} --operator NAME --out FOLDER'."
+            "backup service with 'quorumvault certs issue {dir} --operator NAME --role ROLE "
+            "--out FOLDER'."
         ),
         "Run 'quorumvault certs authority {dir} --finish'.",
     ),
@@ -250,20 +295,21 @@ _QUESTIONS: Final = {
 
 @app.command("authority")
 def authority(
-    directory: Annotated[Path, typer.Argument(help="The cluster directory.")],
+    directory: Annotated[Path, typer.Argument(description="The cluster directory.")],
     publish: Annotated[
-        bool, typer.Option("--next", help="Step 1: add a new CA to ca.pem.")
+        bool, typer.Option("--next", description="Step 1: add a new CA to ca.pem.")
     ] = False,
     switch: Annotated[
-        bool, typer.Option("--switch", help="Step 2: issue all certificates from the new CA.")
+        bool,
+        typer.Option("--switch", description="Step 2: issue all certificates from the new CA."),
     ] = False,
     finish: Annotated[
-        bool, typer.Option("--finish", help="Step 3: remove the old CA from ca.pem.")
+        bool, typer.Option("--finish", description="Step 3: remove the old CA from ca.pem.")
     ] = False,
     authority_key: Annotated[
         Path | None,
         typer.Option(
-            help="The CA's private key. The new key is written to the same folder.",
+            description="The CA's private key. The new key is written to the same folder.",
             show_default="offline/ca.key in DIR",
             dir_okay=False,
         ),
@@ -271,7 +317,7 @@ def authority(
     offline: Annotated[
         bool,
         typer.Option(
-            "--offline", help="Do not check that the nodes have the previous step's files."
+            "--offline", description="Do not check that the nodes have the previous step's files."
         ),
     ] = False,
     trust_clock: TrustClock = False,
@@ -319,7 +365,7 @@ def authority(
 
 @app.command("list")
 def list_all(
-    directory: Annotated[Path, typer.Argument(help="The cluster directory.")],
+    directory: Annotated[Path, typer.Argument(description="The cluster directory.")],
     output: Output = Format.TABLE,
 ) -> None:
     """List the certificates in the cluster directory, with the days until they expire.
@@ -342,7 +388,7 @@ def list_all(
 
 
 @app.command("show")
-def show(files: Annotated[list[Path], typer.Argument(help="PEM files.")]) -> None:
+def show(files: Annotated[list[Path], typer.Argument(description="PEM files.")]) -> None:
     """Print each certificate's subject, names and remaining days as a line of JSON."""
     from quorumvault_admin.certs import listing
 

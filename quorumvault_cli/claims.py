@@ -11,7 +11,10 @@ MAX_CLAIM_DEPTH: Final = 16
 
 
 def claims_of(token: str) -> dict[str, object] | None:
-    """The claims, unverified; None if the token is no JWT, which the vault will say."""
+    """Return a token's claims without verifying it, or None if it is not a JWT.
+
+    An invalid token is not reported here, because the vault will refuse it.
+    """
     try:
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
     except (IndexError, ValueError, RecursionError):
@@ -20,12 +23,12 @@ def claims_of(token: str) -> dict[str, object] | None:
 
 
 def name_in(claim: object) -> str | None:
-    """The account that a claim with this value would name."""
+    """Return the account name that a claim's value stands for, or None if it cannot be one."""
     return str(claim) if type(claim) in {str, int} else None
 
 
 def has_name(claims: object, name: str, depth: int = MAX_CLAIM_DEPTH) -> bool:
-    """Whether any claim that a tenant could use names this account."""
+    """Whether any of the token's claims, including nested ones, has this account name as value."""
     if isinstance(claims, dict):
         return depth > 0 and any(has_name(each, name, depth - 1) for each in claims.values())
     return name_in(claims) == name

@@ -1,7 +1,7 @@
-"""Keeps the garbage collector away from the modules that a command imports at its start.
+"""Keeps the garbage collector from scanning the modules that a command imports at its start.
 
-They live as long as the process, so searching them for garbage is wasted, most of all at the exit.
-What a command makes afterwards is collected as usual, so its secrets are still erased.
+Modules live as long as the process, so scanning them wastes time, especially at the exit. Objects
+that a command creates afterwards are collected as usual, so its secrets are still erased.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _is_own_process = False
-"""Otherwise another program has called the command, and nothing here has any effect."""
+"""Whether this process was started as the command line. If another program has called the command
+instead, this module leaves the garbage collector alone."""
 
 
 def pause() -> None:
@@ -33,7 +34,11 @@ def resume() -> None:
 
 @contextmanager
 def importing() -> Iterator[None]:
-    """Pause again for large imports. The command must not have read any secret yet."""
+    """Pause the garbage collector during large imports.
+
+    The command must not have read any secret yet, because objects that exist by then are never
+    collected.
+    """
     if _is_own_process:
         gc.disable()
     try:

@@ -28,7 +28,7 @@ class Shell(StrEnum):
 
 
 def completion(
-    ctx: typer.Context, shell: Annotated[Shell, typer.Argument(help="The shell.")]
+    ctx: typer.Context, shell: Annotated[Shell, typer.Argument(description="The shell.")]
 ) -> None:
     """Print a shell's completion script; to try it: eval "$(quorumvault completion bash)"."""
     from typer.completion import show_callback

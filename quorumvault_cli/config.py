@@ -5,10 +5,9 @@ The output needs no redaction: the configuration has the path of the PIN file, n
 
 from __future__ import annotations
 
-import json
 from enum import StrEnum
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
@@ -23,7 +22,8 @@ if TYPE_CHECKING:
 app = typer.Typer(no_args_is_help=True)
 
 DEFAULT: Final = "default"
-"""The same as in node.config.effective, which is slow to import."""
+"""The source of a setting that has its default value. This repeats the constant in
+node.config.effective, which is slow to import."""
 
 
 class ConfigFormat(StrEnum):
@@ -37,10 +37,11 @@ class ConfigFormat(StrEnum):
 def validate(
     config: NodeConfig,
     strict: Annotated[
-        bool, typer.Option("--strict", help="Treat warnings as errors. Use it before a restart.")
+        bool,
+        typer.Option("--strict", description="Treat warnings as errors. Use it before a restart."),
     ] = False,
     offline: Annotated[
-        bool, typer.Option("--offline", help="Do not ask DNS, sinks and webhooks.")
+        bool, typer.Option("--offline", description="Do not ask DNS, sinks and webhooks.")
     ] = False,
 ) -> None:
     """Check a node's TOML file, its environment variables and the keys of its tenants.
@@ -79,10 +80,10 @@ def validate(
 def show(
     config: NodeConfig,
     effective: Annotated[
-        bool, typer.Option("--effective", help="Also show default values.")
+        bool, typer.Option("--effective", description="Also show default values.")
     ] = False,
     output: Annotated[
-        ConfigFormat, typer.Option("--output", "-o", help="Output format.")
+        ConfigFormat, typer.Option("--output", "-o", description="Output format.")
     ] = ConfigFormat.TOML,
 ) -> None:
     """Show the configuration of a node, with the source of each value."""
@@ -90,7 +91,7 @@ def show(
     if output is ConfigFormat.JSON:
         print_json({row.key: {"value": row.value, "from": row.source} for row in rows}, indent=2)
     else:
-        typer.echo("\n".join(_toml(rows)))
+        typer.echo(_toml(rows), nl=False)
 
 
 def _load(path: Path, *, probe: bool = False) -> Loaded:
@@ -108,16 +109,19 @@ def _load(path: Path, *, probe: bool = False) -> Loaded:
         return loaded
 
 
-def _toml(rows: list[Setting]) -> list[str]:
+def _toml(rows: list[Setting]) -> str:
     """An equivalent configuration file, with the source of each value in a comment."""
-    lines, current = [], ""
+    import tomlkit
+
+    from node.config.schema import ARRAYS
+
+    settings: dict[str, Any] = {}
     for row in rows:
-        table, _, name = row.key.rpartition(".")
-        if table != current:
-            current = table
-            array, _, number = table.partition(".")
-            lines += ["", f"[[{array}]]" if number.isdigit() else f"[{table}]"]
-        # JSON strings are TOML strings, except for surrogates and DEL.
-        value = json.dumps(row.value, ensure_ascii=False).replace("\x7f", "\\u007f")
-        lines.append(f"{name} = {value}  # {row.source}")
-    return lines
+        *path, name = row.key.split(".")
+        table = settings
+        for part in path:
+            table = table.setdefault(part, {})
+        table[name] = tomlkit.item(row.value).comment(row.source)
+        table[name].trivia.comment_ws = "  "
+    arrays = {name: list(settings[name].values()) for name in ARRAYS if name in settings}
+    return tomlkit.dumps(settings | arrays)

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from cluster.transport.certificates import Authority
 
 PROGRAM_TIMEOUT_S: Final = 120.0
-"""An operation may take 30 s, and the start of a program on a busy machine some more."""
+"""The default time limit for the client program. It allows 30 s for an operation, and extra time
+for the program to start on a busy machine."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -33,41 +34,52 @@ class Options:
         str | None,
         typer.Option(
             "--exec",
-            help="Run this shell command for each task. Without it, tasks are served over HTTP.",
+            description="Run this shell command for each task. "
+            "Without it, tasks are served over HTTP.",
         ),
     ] = None
     only: Annotated[
         list[str] | None,
-        typer.Option(help="Run only this scenario; * matches any text. Repeatable."),
+        typer.Option(description="Run only this scenario; * matches any text. Repeatable."),
     ] = None
     skip: Annotated[
-        list[str] | None, typer.Option(help="Skip this scenario; * matches any text. Repeatable.")
+        list[str] | None,
+        typer.Option(description="Skip this scenario; * matches any text. Repeatable."),
     ] = None
-    list_only: Annotated[bool, typer.Option("--list", help="List the scenarios and exit.")] = False
+    list_only: Annotated[
+        bool, typer.Option("--list", description="List the scenarios and exit.")
+    ] = False
     port: Annotated[
         int,
         typer.Option(
-            min=0,
-            max=65530,
-            help="The port for tasks; the nodes use the next five. 0 picks free ports.",
+            ge=0,
+            le=65530,
+            description="The port for tasks; the nodes use the next five. 0 picks free ports.",
         ),
     ] = 0
     host: Annotated[
-        str, typer.Option(help="The name or IPv4 address by which the client reaches 127.0.0.1.")
+        str,
+        typer.Option(description="The name or IPv4 address by which the client reaches 127.0.0.1."),
     ] = "127.0.0.1"
     no_tls: Annotated[
-        bool, typer.Option("--no-tls", help="Serve plain HTTP, and skip the certificate scenarios.")
+        bool,
+        typer.Option(
+            "--no-tls", description="Serve plain HTTP, and skip the certificate scenarios."
+        ),
     ] = False
     ca_dir: Annotated[
         Path | None,
-        typer.Option(file_okay=False, help="Keep the test CA in this folder, for later runs."),
+        typer.Option(
+            file_okay=False, description="Keep the test CA in this folder, for later runs."
+        ),
     ] = None
     timeout: Annotated[
         int | None,
         typer.Option(
-            min=1,
-            max=86_400,
-            help="Seconds allowed per task. The default is 120 with --exec, otherwise no limit.",
+            ge=1,
+            le=86_400,
+            description="Seconds allowed per task. The default is 120 with --exec, "
+            "otherwise no limit.",
         ),
     ] = None
     output: TextOutput = TextFormat.TEXT
@@ -156,7 +168,11 @@ def _list(scenarios: list[Scenario], output: TextFormat) -> None:
 def _run(
     options: Options, scenarios: list[Scenario], selected: list[Scenario]
 ) -> tuple[list[Verdict], dict[str, bool]]:
-    """The verdicts; and for each feature, whether the client declares it, if it was asked."""
+    """Run the scenarios, and return their verdicts and the client's features.
+
+    The second result says for each feature whether the client declares it. It is empty if the
+    client was never asked.
+    """
     from chaos.conformance.clients import CannotStartError, Program, Remote
     from chaos.conformance.contract import OPTIONAL_FEATURES, REQUIRED_FEATURES
     from chaos.conformance.listeners import Listeners, PortError

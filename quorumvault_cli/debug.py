@@ -15,7 +15,7 @@ app = typer.Typer(no_args_is_help=True)
 
 @app.callback()
 def _debug() -> None:
-    """Keep `bundle` a subcommand although it is the only one."""
+    """Make Typer treat `bundle` as a subcommand, although it is the only command of this group."""
 
 
 @app.command("bundle")
@@ -23,7 +23,9 @@ def bundle(
     connection: AdminConnection,
     output: Annotated[
         Path | None,
-        typer.Option(help="A new .tar.gz file.", show_default="the vault's name and the time"),
+        typer.Option(
+            description="A new .tar.gz file.", show_default="the vault's name and the time"
+        ),
     ] = None,
 ) -> None:
     """Collect diagnostic data of every node in one file that is safe to share.

@@ -10,7 +10,7 @@ import typer
 from quorumvault_cli import pasting
 from quorumvault_cli.exits import Exit, Failure
 from quorumvault_cli.options import Format, Output
-from quorumvault_cli.output import one_line, print_json
+from quorumvault_cli.output import one_line, print_json, print_warning
 
 if TYPE_CHECKING:
     from quorumvault_admin.doctor.facts import Finding
@@ -21,25 +21,41 @@ def doctor(
     config: Annotated[
         Path | None,
         typer.Option(
-            "--config", "-c", help="Check the local node with this TOML file.", dir_okay=False
+            "--config",
+            "-c",
+            description="Check the local node with this TOML file.",
+            dir_okay=False,
         ),
     ] = None,
     online: Annotated[
-        bool, typer.Option("--online", help="Check the running vault that --connection names.")
+        bool,
+        typer.Option("--online", description="Check the running vault that --connection names."),
     ] = False,
     connection: Annotated[
         Path | None,
         typer.Option(
             envvar="QUORUMVAULT_CONNECTION",
-            help="A connection file, whose signing keys are checked. --online needs an operator's.",
+            description="A connection file, whose signing keys are checked. "
+            "--online needs an operator's.",
         ),
     ] = None,
     output: Output = Format.TABLE,
     token_file: Annotated[
         Path | None,
         typer.Option(
-            help="Check the token in this file against the tenants of --config. Use - for stdin.",
+            description="Check the token in this file against the tenants of --config. "
+            "Use - for stdin.",
             allow_dash=True,
+        ),
+    ] = None,
+    alertmanager: Annotated[
+        str | None,
+        typer.Option(
+            envvar="QUORUMVAULT_ALERTMANAGER",
+            metavar="URL",
+            description="With --online, check that this Alertmanager would notify somebody. "
+            "Without this option, doctor asks the one that the connection file names, and its "
+            "warnings go to stderr and do not change the exit code.",
         ),
     ] = None,
 ) -> None:
@@ -67,11 +83,14 @@ def doctor(
     source = context.get_parameter_source("connection")
     if not online and source is not None and source.name == "ENVIRONMENT":
         connection = None  # The variable may name any vault, or a file that only root can read.
-    findings = _examine(config, _read_sample(token_file), connection, online=online)
+    token = _read_sample(token_file)
+    findings, doubts = _examine(config, token, connection, alertmanager, online=online)
     if output is Format.JSON:
         print_json({"findings": [asdict(each) for each in findings]}, indent=2)
     else:
         typer.echo("\n".join(map(line, findings)))
+    for each in doubts:
+        print_warning(f"{each.check}: {each.found}; {each.next_step}")
     levels = {str(finding.level) for finding in findings}
     if "fail" in levels:
         raise typer.Exit(Exit.USAGE)
@@ -95,11 +114,21 @@ def _read_sample(path: Path | None) -> str | None:
 
 
 def _examine(
-    config: Path | None, token: str | None, connection: Path | None, *, online: bool
-) -> list[Finding]:
+    config: Path | None,
+    token: str | None,
+    connection: Path | None,
+    alertmanager: str | None,
+    *,
+    online: bool,
+) -> tuple[list[Finding], list[Finding]]:
+    """Run the checks, and return the findings and a separate list of warnings.
+
+    The warnings come from the check of Alertmanager, if it ran although --alertmanager was not
+    given.
+    """
     import datetime as dt
 
-    from quorumvault_admin.client import AdminClient, read_content
+    from quorumvault_admin.client import AdminClient, alertmanager_of, read_content
     from quorumvault_admin.doctor import signing_keys
 
     findings: list[Finding] = []
@@ -113,8 +142,12 @@ def _examine(
 
         findings += examine_node(config, token, listed_keys)
     if online and connection is not None:
-        from quorumvault_admin.doctor import gather_online, judge_online
+        from quorumvault_admin.doctor import alerting, gather_online, judge_online
 
         nodes = gather_online.gather(AdminClient.from_content(content, connection))
         findings += judge_online.judge(nodes, dt.datetime.now(dt.UTC))
-    return findings
+        notifications = alerting.examine(alertmanager or alertmanager_of(content, connection))
+        if not alertmanager:
+            return findings, [each for each in notifications if each.level != "ok"]
+        findings += notifications
+    return findings, []

@@ -35,15 +35,20 @@ def events(
     node: Annotated[
         int | None,
         typer.Option(
-            min=1, help="Ask only this node.", show_default="all nodes", autocompletion=node_ids
+            ge=1,
+            description="Ask only this node.",
+            show_default="all nodes",
+            autocompletion=node_ids,
         ),
     ] = None,
     follow: Annotated[
-        bool, typer.Option("--follow", "-f", help="Also show new events, until Ctrl-C.")
+        bool, typer.Option("--follow", "-f", description="Also show new events, until Ctrl-C.")
     ] = False,
-    level: Annotated[EventLevel, typer.Option(help="The lowest level to show.")] = EventLevel.INFO,
+    level: Annotated[
+        EventLevel, typer.Option(description="The lowest level to show.")
+    ] = EventLevel.INFO,
     last: Annotated[
-        int, typer.Option(min=0, help="How many past events to show; 0 shows all.")
+        int, typer.Option(ge=0, description="How many past events to show; 0 shows all.")
     ] = 100,
     output: OutputLines = Format.TABLE,
 ) -> None:

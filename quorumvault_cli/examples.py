@@ -13,6 +13,11 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
         "quorumvault demo --root my-vault --stay",
         "quorumvault demo --origin http://localhost:5173",
         "quorumvault demo --exec 'quorumvault cluster status'",
+        "quorumvault demo --sign-in-limits --webhook http://127.0.0.1:3000/vault --exec 'npm test'",
+    ),
+    "token": (
+        "quorumvault token --connection connection.json --account ivan",
+        "quorumvault token --connection connection.json --account ivan --auth-time 1800000000",
     ),
     "bench": ("quorumvault bench --connection connection.json --clients 64 --seconds 10",),
     "doctor": (
@@ -40,7 +45,10 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     ),
     "audit export": ("quorumvault audit export --connection connection.json",),
     "audit prune": ("quorumvault audit prune --connection connection.json --before 2026-06-01",),
-    "audit show": ("quorumvault audit show --connection connection.json --kind locked",),
+    "audit show": (
+        "quorumvault audit show --connection connection.json --kind locked",
+        "quorumvault audit show --connection connection.json --since 2026-06-01 --count",
+    ),
     "audit verify": (
         "quorumvault audit verify trail.jsonl --connection connection.json",
         "quorumvault audit verify trail.jsonl --ca ca.pem",
@@ -56,13 +64,13 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "site apply": (
         "quorumvault site apply prod-seat1-v1.site",
         "quorumvault site apply prod-seat1-v1.site --hsm /opt/vendor/libpkcs11.so --no-start",
-        "quorumvault site apply --image quorumvault:0.10.0",
+        "quorumvault site apply --image quorumvault:0.11.0",
         "quorumvault site apply prod-seat1-v4.site --from s3://bucket/vault",
     ),
     "site unpack": ("quorumvault site unpack prod-seat1-v1.site --folder site",),
     "site request": ("quorumvault site request",),
     "site erase": ("quorumvault site erase --old",),
-    "site script": ("quorumvault site script --image registry.example.com/quorumvault:0.10.0",),
+    "site script": ("quorumvault site script --image registry.example.com/quorumvault:0.11.0",),
     "certs sign": (
         "quorumvault certs sign vault prod-seat1.request --authority-key offline/ca.key",
     ),
@@ -151,9 +159,10 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "config validate": ("quorumvault config validate --config node.toml",),
     "config show": ("quorumvault config show --effective --config node.toml",),
     "certs issue": (
-        "quorumvault certs issue vault --operator ada --out ada",
+        "quorumvault certs issue vault --operator ada --role support --out ada",
         "quorumvault certs issue vault --node 3 --out node-3",
     ),
+    "certs withdraw": ("quorumvault certs withdraw vault --operator ada",),
     "certs renew": (
         "quorumvault certs renew vault --node 3",
         "quorumvault certs renew --config node.toml --if-due --sign-command /usr/local/bin/sign",
@@ -179,6 +188,13 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "record status": ("quorumvault record status --connection connection.json --account bob",),
     "record delete": (
         "quorumvault record delete --connection connection.json --account bob --yes",
+    ),
+    "record undo": (
+        "quorumvault record undo --connection backend.json --account bob",
+        (
+            "quorumvault record undo --connection backend.json --accounts accounts.txt "
+            "--since 2026-12-24T18:30:00Z"
+        ),
     ),
     "backup enable": (
         (
@@ -222,7 +238,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     ),
     "backup disable": (
         "quorumvault backup disable --keep-copies",
-        "quorumvault backup disable --delete-copies --delete-vault-key",
+        "quorumvault backup disable --delete-copies --no-other-device --delete-vault-key",
     ),
     "chaos drill": ("quorumvault chaos drill --connection probe.json --html drill.html",),
     "chaos inject": (

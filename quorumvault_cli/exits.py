@@ -1,4 +1,7 @@
-"""How a command ends: the exit codes, which are the same for every command, and one line."""
+"""Ends a command with an exit code and, after a failure, a one-line message on stderr.
+
+The exit codes mean the same for every command.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from quorumvault_admin import errors
 from quorumvault_cli import pasting
 from quorumvault_engines.inputs import InputError
-from quorumvault_engines.text import printable
+from quorumvault_engines.text import CONTROLS, printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
@@ -57,8 +60,7 @@ EXIT_CODES: Final[Mapping[type[Exception], Exit]] = {
 class Failure(Exception):  # noqa: N818 - an outcome of a command, not a programming error
     """Ends the command with one line on stderr and this exit code.
 
-    The docstrings of this package do not list it under "Raises", as they do not list
-    `typer.BadParameter`.
+    The docstrings of this package list neither this error nor `typer.BadParameter` under "Raises".
     """
 
     def __init__(self, message: str, exit_code: Exit) -> None:
@@ -131,7 +133,7 @@ def run_program(program: Callable[[], object]) -> None:
 
 def _wrap(text: str) -> str:
     """Wrap a message on a terminal; elsewhere it stays one line."""
-    text = "\n".join(map(printable, text.split("\n")))
+    text = "\n".join(CONTROLS.sub("?", line) for line in text.split("\n"))
     if sys.stderr.isatty() and not pasting.has_command(text):
         width = os.get_terminal_size(sys.stderr.fileno()).columns
         if width:  # 0 on some terminals

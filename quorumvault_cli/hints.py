@@ -35,7 +35,7 @@ MEANT: Final = {
     "record put": "record register",
     "record create": "record register",
 }
-"""What restic, borg, etcdctl and similar programs call our commands."""
+"""Maps command names from restic, borg, etcdctl and similar programs to our equivalents."""
 _NO_UNLOCK: Final = (
     "Nobody can unlock an account or reset its guesses. "
     "The user can store a new key with 'record register'."
@@ -45,7 +45,7 @@ _FORMAT_OPTIONS: Final = ("--json", "--format")
 
 
 def command_hint(group: str, word: str) -> str | None:
-    """Advice for a word that is no command of this group, which is "" for the program itself."""
+    """Return advice for an unknown command `word` in `group`, which is "" at the top level."""
     typed = f"{group} {word}".strip()
     if typed in _IMPOSSIBLE:
         return _IMPOSSIBLE[typed]

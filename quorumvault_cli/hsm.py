@@ -31,19 +31,19 @@ app = typer.Typer(no_args_is_help=True)
 
 CUSTODIANS: Final = 3
 
-MODULE: Final = typer.Option("--module", help="The PKCS#11 library.", dir_okay=False)
-LABEL: Final = typer.Option("--token-label", help="The label of the HSM token.")
+MODULE: Final = typer.Option("--module", description="The PKCS#11 library.", dir_okay=False)
+LABEL: Final = typer.Option("--token-label", description="The label of the HSM token.")
 SERIAL: Final = typer.Option(
     "--token-serial",
-    help="The token's serial number, if several tokens have that label.",
+    description="The token's serial number, if several tokens have that label.",
     show_default=False,
 )
-PIN_FILE: Final = typer.Option("--pin-file", help="A file with the user PIN.")
+PIN_FILE: Final = typer.Option("--pin-file", description="A file with the user PIN.")
 WORDS_FILE: Final = typer.Option(
-    "--words-file", help="A file with one custodian's words; give three. Default: type them."
+    "--words-file", description="A file with one custodian's words; give three. Default: type them."
 )
 INIT_ARGS: Final = typer.Option(
-    "--init-args", help="Text to pass to the library's C_Initialize.", show_default=False
+    "--init-args", description="Text to pass to the library's C_Initialize.", show_default=False
 )
 
 
@@ -119,38 +119,41 @@ def _ask_words() -> list[str]:
 
 @app.command("provision")
 def provision(
-    cluster_file: Annotated[Path, typer.Option(help="The vault's cluster.json.")],
-    node: Annotated[int, typer.Option(help="The id of the node that uses this token.")],
-    package: Annotated[Path, typer.Option(help="The seat package.")],
+    cluster_file: Annotated[Path, typer.Option(description="The vault's cluster.json.")],
+    node: Annotated[int, typer.Option(description="The id of the node that uses this token.")],
+    package: Annotated[Path, typer.Option(description="The seat package.")],
     module: Annotated[Path | None, MODULE] = None,
     token_label: Annotated[str | None, LABEL] = None,
     pin_file: Annotated[Path | None, PIN_FILE] = None,
     words_file: Annotated[list[Path] | None, WORDS_FILE] = None,
     init_token: Annotated[
-        bool, typer.Option("--init-token", help="Initialise a blank token first.")
+        bool, typer.Option("--init-token", description="Initialise a blank token first.")
     ] = False,
     so_pin_file: Annotated[
-        Path | None, typer.Option(help="A file with the security officer's PIN, for --init-token.")
+        Path | None,
+        typer.Option(description="A file with the security officer's PIN, for --init-token."),
     ] = None,
     token_serial: Annotated[str, SERIAL] = "",
     init_args: Annotated[str, INIT_ARGS] = "",
     key_type: Annotated[
         Literal["auto", "generic-secret", "sha512-hmac"],
-        typer.Option(help="The PKCS#11 type of the keys."),
+        typer.Option(description="The PKCS#11 type of the keys."),
     ] = "auto",
     keygen_mechanism: Annotated[
-        str, typer.Option(help="The mechanism that generates the node's key, like 0x350.")
+        str, typer.Option(description="The mechanism that generates the node's key, like 0x350.")
     ] = "auto",
     stamp_storage: Annotated[
         Literal["auto", "data-object", "key-ids"],
-        typer.Option(help="How the token stores the stamp, which detects an old copy of the disk."),
+        typer.Option(
+            description="How the token stores the stamp, which detects an old copy of the disk."
+        ),
     ] = "auto",
     url: Annotated[
         str | None,
         typer.Option(
             "--from",
             metavar="URL",
-            help="The storage of the backups, to count the keys that --ended-until revives.",
+            description="The storage of the backups, to count the keys that --ended-until revives.",
         ),
     ] = None,
     storage_option: StorageOption = None,
@@ -283,10 +286,10 @@ def _check_words(
 
 @app.command("repack")
 def repack(
-    package: Annotated[Path, typer.Option(help="The seat package.")],
-    out: Annotated[Path, typer.Option(help="The new package; it must not exist.")],
+    package: Annotated[Path, typer.Option(description="The seat package.")],
+    out: Annotated[Path, typer.Option(description="The new package; it must not exist.")],
     shares_dir: Annotated[
-        Path, typer.Option(help="Write the new recovery words to files here (mode 0600).")
+        Path, typer.Option(description="Write the new recovery words to files here (mode 0600).")
     ],
     words_file: Annotated[list[Path] | None, WORDS_FILE] = None,
 ) -> None:
@@ -318,7 +321,7 @@ def change_pin(
     module: Annotated[Path, MODULE],
     token_label: Annotated[str, LABEL],
     pin_file: Annotated[Path, PIN_FILE],
-    new_pin_file: Annotated[Path, typer.Option(help="A file with the new user PIN.")],
+    new_pin_file: Annotated[Path, typer.Option(description="A file with the new user PIN.")],
     token_serial: Annotated[str, SERIAL] = "",
     init_args: Annotated[str, INIT_ARGS] = "",
 ) -> None:
@@ -334,7 +337,10 @@ def change_pin(
 
 
 def set_pin(settings: HsmSettings, new_pin_file: Path, name: str) -> str:
-    """Give the token the PIN in this file, which errors call `name`, and say what was done."""
+    """Change the HSM token's PIN to the one in a file, and return a message about the result.
+
+    Errors refer to the file as `name`.
+    """
     from hsm import pin_change
     from quorumvault_admin.seats import HSM_ERRORS
     from quorumvault_cli.vault_access import disable_core_dumps
@@ -359,9 +365,9 @@ def destroy(
     token_serial: Annotated[str, SERIAL] = "",
     init_args: Annotated[str, INIT_ARGS] = "",
     cluster_file: Annotated[
-        Path | None, typer.Option(help="The cluster.json of the node whose keys you mean.")
+        Path | None, typer.Option(description="The cluster.json of the node whose keys you mean.")
     ] = None,
-    node: Annotated[int | None, typer.Option(min=1, help="That node's id.")] = None,
+    node: Annotated[int | None, typer.Option(ge=1, description="That node's id.")] = None,
     yes: Yes = False,
 ) -> None:
     """Destroy all vault keys on an HSM token, before another node takes over the seat.

@@ -24,9 +24,9 @@ ALL: Final = "all"
 @app.command("transfer")
 def transfer(
     connection: AdminConnection,
-    shard: Annotated[str, typer.Option(help="A shard's number, or 'all'.")],
+    shard: Annotated[str, typer.Option(description="A shard's number, or 'all'.")],
     to: Annotated[
-        int, typer.Option(min=1, help="The id of the new leader.", autocompletion=node_ids)
+        int, typer.Option(ge=1, description="The id of the new leader.", autocompletion=node_ids)
     ],
     output: Output = Format.TABLE,
 ) -> None:

@@ -1,8 +1,8 @@
 """The program ``quorumvault-local``: the commands for the node of this machine.
 
 They take the node's id, files and HSM from its node.toml, so they are the same in the Debian
-package, in a container and in a pod. The package's script only adds the node's user, its
-environment and its PIN, and tells systemd.
+package, in a container and in a pod. The Debian package's wrapper script only runs them as the
+node's user, with the node's environment and PIN, and makes the necessary calls to systemd.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ PROGRAM: Final = "quorumvault-local"
 CONFIG_VARIABLE: Final = "QUORUMVAULT_LOCAL_CONFIG"
 DEFAULT_CONFIG: Final = "/etc/quorumvault/node.toml"
 PIN_BYTES: Final = 18
-"""As 24 characters, which is within the limits of the known devices."""
+"""The random bytes in a generated PIN. They are encoded as 24 characters, which is within the
+limits of the known HSMs."""
 DELEGATES: Final = {
     "doctor": "doctor",
     "validate": "config validate",
@@ -43,12 +44,13 @@ DELEGATES: Final = {
     "compact": "node compact",
     "destroy": "hsm destroy",
 }
-"""The command of `quorumvault` that does the work, and that gets all further options."""
+"""Maps a command of `quorumvault-local` to the command of `quorumvault` that does its work, and to
+which all further options are passed."""
 _PASSING: Final = {"allow_extra_args": True, "ignore_unknown_options": True}
 
 app = typer.Typer(
     name=PROGRAM,
-    help=f"Commands for the node of this machine, which {DEFAULT_CONFIG} configures. "
+    description=f"Commands for the node of this machine, which {DEFAULT_CONFIG} configures. "
     f"{CONFIG_VARIABLE} names another file.",
     no_args_is_help=True,
     add_completion=False,
@@ -97,7 +99,9 @@ def _token_options(config: NodeConfig) -> list[str]:
 
 @app.command()
 def ready(
-    verbose: Annotated[bool, typer.Option("--verbose", help="Also show passing checks.")] = False,
+    verbose: Annotated[
+        bool, typer.Option("--verbose", description="Also show passing checks.")
+    ] = False,
 ) -> None:
     """Show whether the node is ready, and the checks that fail.
 
@@ -114,7 +118,9 @@ def ready(
 def metrics(
     names: Annotated[
         list[str] | None,
-        typer.Argument(help="Beginnings of names, with or without quorumvault_. Default: all."),
+        typer.Argument(
+            description="Beginnings of names, with or without quorumvault_. Default: all."
+        ),
     ] = None,
 ) -> None:
     """Show the node's metrics. The exit code is 7 if a name matches no metric."""
@@ -176,7 +182,8 @@ def provision(
     init_token: Annotated[
         bool,
         typer.Option(
-            "--init-token", help="Initialise a blank token first. Missing PINs are generated."
+            "--init-token",
+            description="Initialise a blank token first. Missing PINs are generated.",
         ),
     ] = False,
     check: CheckWords = False,
@@ -184,8 +191,8 @@ def provision(
         bool,
         typer.Option(
             "--resume",
-            help="Do what is left: nothing if the token has this node's keys, and --init-token "
-            "if SoftHSM has no token yet.",
+            description="Do what is left: nothing if the token has this node's keys, and "
+            "--init-token if SoftHSM has no token yet.",
         ),
     ] = False,
     # The Debian package's script asks this first, because there only root can write the PINs.
@@ -194,7 +201,7 @@ def provision(
         Path | None,
         typer.Option(
             envvar="QUORUMVAULT_LOCAL_PACKAGE",
-            help="The seat package.",
+            description="The seat package.",
             show_default="seat.package or seat-N.package beside the cluster file",
         ),
     ] = None,
@@ -202,7 +209,7 @@ def provision(
         Path | None,
         typer.Option(
             envvar="QUORUMVAULT_LOCAL_SO_PIN_FILE",
-            help="A file with the security officer's PIN.",
+            description="A file with the security officer's PIN.",
             show_default="so-pin beside the PIN file",
         ),
     ] = None,
@@ -252,7 +259,11 @@ def _require(path: Path, step: str) -> None:
 
 
 def _require_blank_token(config: NodeConfig) -> None:
-    """Check this before a PIN is generated, which would be wrong for a token that exists."""
+    """Refuse an HSM token that is already initialized.
+
+    This is checked before a PIN is generated, because an existing token would not accept the new
+    PIN.
+    """
     from hsm.provisioning import require_blank_token
     from quorumvault_admin.seats import HSM_ERRORS
 
@@ -263,7 +274,10 @@ def _require_blank_token(config: NodeConfig) -> None:
 
 
 def _is_provisioned(config: NodeConfig, cluster: ClusterFile) -> bool:
-    """Refuse the token of another node now, before the custodians type their words."""
+    """Whether the HSM token is already provisioned for this node.
+
+    The token of another node is refused now, before the custodians type their words.
+    """
     from quorumvault_admin.seats import HSM_ERRORS
     from quorumvault_admin.token_holder import read_holder
 

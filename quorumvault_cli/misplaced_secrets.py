@@ -21,13 +21,14 @@ _PRIVATE_KEY: Final = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY")
 _GIVE_FILE: Final = "it is a private key; give the name of a file, not its contents"
 _URL_WITH_PASSWORD: Final = re.compile(r"\s*[A-Za-z][\w+.-]*://[^/@\s]*:[^/\s]*@")
 _STORAGE_URLS: Final = frozenset({"--storage", "--from", "url"})
-"""Their commands refuse a password themselves, and name the storage option for it."""
+"""The parameters that take a storage's URL. They are not checked for passwords here, because their
+commands refuse such a URL themselves, and name the storage option to use instead."""
 
 
 def parse_hiding_words(
     ctx: typer.Context, args: list[str], parse: Callable[[typer.Context, list[str]], list[str]]
 ) -> list[str]:
-    """Call `parse`, and report the words that it cannot place without repeating them."""
+    """Call `parse`, and report unexpected arguments without quoting them, as they may be secret."""
     command = ctx.command
     # A command with this setting ignores all words, and only explains what to use instead.
     if ctx.resilient_parsing or command.context_settings.get("allow_extra_args"):
@@ -62,7 +63,10 @@ def _takes_no_value(flag: str) -> str:
 
 
 def _refuse_as_argument(ctx: typer.Context, flag: str, word: str) -> None:
-    """Refuse the word after a flag if it has become an argument, and may be the secret."""
+    """Refuse a word that follows a flag such as --password and was parsed as an argument.
+
+    The flag takes no value, so the user may have typed the secret there by mistake.
+    """
     values = {each.opts[0]: ctx.params.get(each.name or "") for each in ctx.command.params}
     arguments = (str(value) for name, value in values.items() if not name.startswith("-"))
     is_argument = not {word, str(Path(word))}.isdisjoint(arguments)

@@ -27,7 +27,7 @@ def drain(
     connection: AdminConnection,
     wait: Annotated[
         float | None,
-        typer.Option(min=0, max=3600, help="Seconds to wait until the node leads no shard."),
+        typer.Option(ge=0, le=3600, description="Seconds to wait until the node leads no shard."),
     ] = None,
 ) -> None:
     """Take a node out of service.

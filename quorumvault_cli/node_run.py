@@ -1,7 +1,8 @@
 """``quorumvault node run``, which needs no terminal library.
 
-A node would keep such libraries in memory for months, beside its keys. So the usual command line of
-a service starts it directly. The parser gets every other one, and reports all mistakes.
+A node would keep such libraries in memory for months, next to its keys. So the usual command line
+of a service, `node run --config FILE`, starts the node directly. Any other command line goes to the
+full parser, which reports mistakes.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ if TYPE_CHECKING:
 
 
 def config_in(words: Sequence[str]) -> Path | None:
-    """The readable file that these words tell a node to run with, or None if they say more."""
+    """Return the configuration file if the arguments are just `node run --config FILE`.
+
+    Return None for any other arguments, or if the file cannot be read.
+    """
     match words:
         case ["node", "run", "--config" | "-c", name]:
             pass

@@ -29,18 +29,19 @@ class TextFormat(StrEnum):
     JSON = "json"
 
 
-Output = Annotated[Format, typer.Option("--output", "-o", help="Output format.")]
+Output = Annotated[Format, typer.Option("--output", "-o", description="Output format.")]
 OutputLines = Annotated[
-    Format, typer.Option("--output", "-o", help="Output format. JSON has one object per line.")
+    Format,
+    typer.Option("--output", "-o", description="Output format. JSON has one object per line."),
 ]
-TextOutput = Annotated[TextFormat, typer.Option("--output", "-o", help="Output format.")]
+TextOutput = Annotated[TextFormat, typer.Option("--output", "-o", description="Output format.")]
 
 AdminConnection = Annotated[
     Path,
     typer.Option(
         "--connection",
         envvar="QUORUMVAULT_CONNECTION",
-        help="An operator's connection file.",
+        description="An operator's connection file.",
     ),
 ]
 TenantConnection = Annotated[
@@ -48,53 +49,67 @@ TenantConnection = Annotated[
     typer.Option(
         "--connection",
         envvar="QUORUMVAULT_CONNECTION",
-        help="A connection file with the tenant's private key.",
+        description="A connection file with the tenant's private key.",
     ),
 ]
 NodeId = Annotated[
-    int, typer.Argument(metavar="NODE", help="The node's id.", min=1, autocompletion=node_ids)
+    int, typer.Argument(metavar="NODE", description="The node's id.", ge=1, autocompletion=node_ids)
 ]
 NodeConfig = Annotated[
-    Path, typer.Option("--config", "-c", help="The node's TOML file.", dir_okay=False)
+    Path, typer.Option("--config", "-c", description="The node's TOML file.", dir_okay=False)
 ]
 AuthorityKey = Annotated[
     Path | None,
     typer.Option(
-        help="The CA's private key.", show_default="offline/ca.key in DIR", dir_okay=False
+        description="The CA's private key.", show_default="offline/ca.key in DIR", dir_okay=False
     ),
 ]
 TrustClock = Annotated[
     bool,
     typer.Option(
-        "--trust-clock", help="Go on even if nodes or certificates contradict this machine's clock."
+        "--trust-clock",
+        description="Go on even if nodes or certificates contradict this machine's clock.",
     ),
 ]
 PasswordFile = Annotated[
     str | None,
-    typer.Option("--password-file", help="Read the password from a file; - is stdin."),
+    typer.Option("--password-file", description="Read the password from a file; - is stdin."),
 ]
 StorageOption = Annotated[
     list[str] | None,
     typer.Option(
         metavar="KEY=VALUE",
-        help="A storage setting. KEY:=JSON gives a JSON value; KEY=@FILE reads a secret from FILE.",
+        description="A storage setting. KEY:=JSON gives a JSON value; KEY=@FILE reads a "
+        "secret from FILE.",
     ),
 ]
 TokenCommandOption = Annotated[
     str | None,
-    typer.Option(metavar="COMMAND", help="A shell command that prints the account's bearer token."),
+    typer.Option(
+        metavar="COMMAND", description="A shell command that prints the account's bearer token."
+    ),
 ]
 CheckWords = Annotated[
-    bool, typer.Option("--check", help="Only test that the recovery words open the package.")
+    bool, typer.Option("--check", description="Only test that the recovery words open the package.")
 ]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")]
-Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
+UndoPeriod = Annotated[
+    int | None,
+    typer.Option(
+        ge=1,
+        le=604_800,
+        description="For tests: the seconds for which a deletion can be undone.",
+        show_default="a week",
+    ),
+]
+DryRun = Annotated[bool, typer.Option("--dry-run", description="Only show what would change.")]
+Yes = Annotated[bool, typer.Option("--yes", description="Do not ask for confirmation.")]
 
 
 def _unless_displaced(context: typer.Context, file: Path | None) -> Path | None:
-    """Beside `--endpoint`, ignore $QUORUMVAULT_CONNECTION, which may name another vault.
+    """Ignore the connection file from $QUORUMVAULT_CONNECTION if `--endpoint` is given.
 
-    The parser handles the options of the command line before those of the environment.
+    That file may name another vault. `--endpoint` is already known here, because the parser handles
+    the options of the command line before those of the environment.
     """
     source = context.get_parameter_source("connection_file")
     is_inherited = source is not None and source.name == "ENVIRONMENT"
@@ -110,26 +125,32 @@ class VaultOptions:
         typer.Option(
             "--connection",
             envvar="QUORUMVAULT_CONNECTION",
-            help="The vault's connection file.",
+            description="The vault's connection file.",
             callback=_unless_displaced,
         ),
     ] = None
-    account: Annotated[str | None, typer.Option(help="The account's name.")] = None
+    account: Annotated[str | None, typer.Option(description="The account's name.")] = None
     endpoint: Annotated[
         list[str] | None,
-        typer.Option(help="A node's URL, https://host:port. Repeat it for each data center."),
+        typer.Option(
+            description="A node's URL, https://host:port. Repeat it for each data center."
+        ),
     ] = None
-    ca: Annotated[Path | None, typer.Option(help="The vault's CA certificate, in PEM.")] = None
+    ca: Annotated[
+        Path | None,
+        typer.Option(description="The vault's CA certificate, in PEM."),
+    ] = None
     token_file: Annotated[
-        Path | None, typer.Option(help="A file with the account's bearer token.")
+        Path | None, typer.Option(description="A file with the account's bearer token.")
     ] = None
     token_command: TokenCommandOption = None
     previous_token_file: Annotated[
-        Path | None, typer.Option(help="The old vault's token, while keys move to a new vault.")
+        Path | None,
+        typer.Option(description="The old vault's token, while keys move to a new vault."),
     ] = None
     timeout: Annotated[
         float,
-        typer.Option(min=1.0, help="Seconds to wait for the vault, including retries."),
+        typer.Option(ge=1.0, description="Seconds to wait for the vault, including retries."),
     ] = DEFAULT_TIMEOUT_S
 
 
@@ -140,7 +161,7 @@ class RecordOptions(VaultOptions):
     state: Annotated[
         Path | None,
         typer.Option(
-            help="The file in which an interrupted call is saved.",
+            description="The file in which an interrupted call is saved.",
             show_default="one per account under XDG_STATE_HOME",
         ),
     ] = None
@@ -148,7 +169,7 @@ class RecordOptions(VaultOptions):
 
 
 def with_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Give a command the options that are the fields of its first parameter's class."""
+    """Decorate a command, so that each field of its first parameter's dataclass is an option."""
     first, *others = inspect.signature(command, eval_str=True).parameters.values()
     kind = first.annotation
     names = [field.name for field in fields(kind)]
@@ -174,7 +195,7 @@ def with_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 ClusterDirectory = Annotated[
-    Path, typer.Option("--cluster", help="The cluster directory.", file_okay=False)
+    Path, typer.Option("--cluster", description="The cluster directory.", file_okay=False)
 ]
 
 

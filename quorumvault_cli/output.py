@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from quorumvault_cli import pasting
-from quorumvault_engines.text import printable
+from quorumvault_engines.text import CONTROLS, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -57,4 +57,9 @@ def table(
 
 def one_line(text: str) -> str:
     """Text that is safe for a terminal: one line, no control characters."""
-    return printable(text.replace("\n", " "))
+    return CONTROLS.sub("?", text.replace("\n", " "))
+
+
+def strict_line(text: str) -> str:
+    """Like `one_line`, but marks invisible characters, so that no account can mimic another."""
+    return printable(one_line(text))

@@ -1,4 +1,4 @@
-"""Asks for an existing password, so that no guess is spent on text that cannot be it."""
+"""Asks for an existing password, and avoids spending a guess on input that cannot be right."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ _STORED_WITH_CODES: Final = (
     " (docs/backup/troubleshooting.md, The right password is refused)."
 )
 _LINE_OF_DIGITS: Final = re.compile(r"(?i)(?:[0-9a-f]{4} ){3}[0-9a-f]{4}")
-"""The digits are shown in four lines, and a prompt reads only the first line of a paste."""
+"""Matches one line of the 64 digits. They are shown in four lines, and a prompt reads only the
+first line if the user pastes them."""
 
 
 def ask_existing(question: str) -> str:
@@ -26,7 +27,10 @@ def ask_existing(question: str) -> str:
 
 
 def ask_guess(question: str, refused: Collection[str | bytes] = ()) -> str:
-    """Read a password for the vault, which has `refused` those earlier in this command."""
+    """Read a password for one guess, and ask for confirmation if it is probably wrong.
+
+    `refused` has the passwords that the vault has already refused during this command.
+    """
     while True:
         password = ask_existing(question)
         if password_bytes(password) in map(password_bytes, refused):

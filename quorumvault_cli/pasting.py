@@ -1,4 +1,4 @@
-"""Keeps the commands that messages suggest fit for pasting.
+"""Makes sure that the commands which messages suggest can be pasted as they are.
 
 A suggested command must act on the same backup profile or vault as the command that printed it, and
 no line break may split it.
@@ -17,24 +17,25 @@ if TYPE_CHECKING:
 
 _ADMIN: Final = (
     "--connection",
-    "[`' ]quorumvault (?:node (?:undrain|reload)|cluster (?:status|finalize|backup))",
+    "[`' ]quorumvault (?:node (?:undrain|reload)|cluster (?:status|backup))",
 )
 _INHERITED: Final = {
     # A space or a quote is not enough here, because these messages name the user's files.
     "backup": ("--profile", "(?:`|: )quorumvault backup [a-z-]+"),
     **dict.fromkeys(("cluster", "doctor", "node"), _ADMIN),
 }
-"""By the running command: its option, and the suggested commands that get that option too."""
+"""Maps the running command to an option of it, and to a pattern for the suggested commands that
+should get the same option."""
 _COMMAND: Final = re.compile(
     r"`|--[a-z-]+ |\b(?:quorumvault(?:-local)?|chmod|docker|pip|sqlite3|ssh\S*|systemctl) "
 )
 
 _given: dict[str, str] = {}
-"""The words to insert, by the pattern of the commands that get them."""
+"""Maps a pattern for suggested commands to the option and value that are inserted into them."""
 
 
 def remember(arguments: Sequence[str]) -> None:
-    """Note the profile or connection file on the command line that begins to run."""
+    """Remember the --profile or connection file of this command line, for use in suggestions."""
     _given.clear()
     if not arguments or arguments[0] not in _INHERITED:
         return
@@ -53,5 +54,8 @@ def completed(text: str) -> str:
 
 
 def has_command(text: str) -> bool:
-    """Whether the terminal must wrap this message itself, so that it is copied as one line."""
+    """Whether the message contains a command to paste.
+
+    We must not wrap such a message, so that the command can be copied as one line.
+    """
     return _COMMAND.search(text) is not None

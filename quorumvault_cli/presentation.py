@@ -1,4 +1,8 @@
-"""Rules that hold for every command: how its help looks, and which arguments it accepts."""
+"""Rules that hold for every command: how its help looks, and which arguments it accepts.
+
+Typer documents no way to see a value before an error quotes it, or to name an argument's type. So
+this module extends typer's undocumented classes, and pyproject.toml gives typer an upper bound.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,13 @@ from quorumvault_cli.misplaced_secrets import parse_hiding_words, refuse_evident
 
 HELP_OPTIONS: Final = ["-h", "--help"]
 FOR_PEOPLE: Final = ("table", "text")
-"""As a value of `--output`, each selects the command's default format."""
+"""The values of `--output` that mean output for people. Either one selects the command's default
+format."""
 _VALUE_NAMES: Final = {"bool": "", "str": "TEXT", "int": "N", "float": "NUMBER"}
 _WORD: Final = r"(?:'[^']*'|\S)+"
 _UNBROKEN: Final = re.compile(rf"-\S+ (?!-){_WORD}|{_WORD}")
-"""A part of an example that stays on one line: an option with its value, or a word of the shell."""
+"""Matches a part of an example that must stay on one line: an option with its value, or a single
+shell word."""
 
 
 class Command(TyperCommand):
@@ -45,7 +51,7 @@ class Command(TyperCommand):
 
 
 class Group(TyperGroup):
-    """A group that answers a word from another program with a hint."""
+    """A command group that gives a hint if the user types a command known from another program."""
 
     words = ""
 
@@ -63,7 +69,7 @@ class Group(TyperGroup):
 
 
 def present(command: Command | Group, words: str) -> None:
-    """Apply the rules to a command, which is called by these words."""
+    """Apply this module's rules for help and arguments to a command, whose full name is `words`."""
     command.words = words
     tidy_help(command)
     for each in command.params:
@@ -78,7 +84,7 @@ def tidy_help(command: Any) -> None:
     context = typer.Context(command, help_option_names=HELP_OPTIONS)
     for each in command.get_params(context):
         if isinstance(each, TyperArgument):  # Its metavar replaces its name, and not its type.
-            each.metavar = each.metavar or each.display_name_raw.upper()
+            each.metavar = each.metavar or each.name.upper()
             each.display_type_rich = partial(_value_name, each)  # type: ignore[method-assign]
         elif each.metavar is None:
             each.metavar = _value_name(each, context)
@@ -95,14 +101,21 @@ def _for_pasting(example: str, width: int) -> str:
 
 
 def _value_name(parameter: TyperArgument | TyperOption, ctx: Any) -> str:
-    """PATH instead of a Python type such as `<list[Path]>`, and nothing for a flag."""
+    """Return the placeholder for a parameter's value in the help.
+
+    It is PATH instead of a Python type such as `<list[Path]>`, and empty for a flag.
+    """
     label = parameter.display_type(ctx).strip("<>").removeprefix("list[").removesuffix("]")
     label = label.removesuffix(" range")
     return label if "|" in label else _VALUE_NAMES.get(label, label.upper())
 
 
 def _check_first(parameter: Any) -> None:
-    """Look at each value before Typer converts it. A callback would run after its error."""
+    """Make a parameter check its value for secrets before Typer converts it.
+
+    A callback cannot do this, because Typer's error for an invalid value would quote the value
+    first.
+    """
     process = parameter.process_value
 
     def process_value(ctx: Any, value: Any) -> Any:

@@ -28,10 +28,12 @@ COMMANDS: Final = {
     "doctor": "Check a node's machine or a running vault, and say how to fix each problem.",
     "probe": "Test every node as a client would: register, guess wrong, guess right and delete.",
     "events": "Show the events of the nodes, sorted by time.",
+    "token": "Print a token for a test account, which is valid for ten minutes.",
     "conformance": "Test a client in any language against an honest and a dishonest vault.",
     "completion": completion.completion.__doc__,
 }
-"""Each is a function in the module of the same name; the text begins its docstring."""
+"""The top-level commands, with the first line of each one's docstring. Each command is a function
+in the module of the same name."""
 GROUPS: Final = {
     "cluster": "Create, inspect, upgrade, back up and restore a vault.",
     "site": "Write the machines' files, and install or update a machine.",
@@ -47,10 +49,11 @@ GROUPS: Final = {
     "chaos": "Check the safety rules under faults, in a test vault or your own.",
     "debug": "Collect diagnostic data.",
 }
-"""Each is the `app` in the module of the same name; the text is its help."""
+"""The command groups, with their help texts. Each group is the `app` in the module of the same
+name."""
 PANELS: Final = {
     "Try it first": ("demo",),
-    "For app developers": ("record", "conformance"),
+    "For app developers": ("record", "token", "conformance"),
     "For people who back up their files": ("backup",),
     "For operators who set up and run a vault": (
         "cluster",
@@ -101,7 +104,7 @@ def _load(name: str) -> _Command:
     empty = copy.copy(module.app)
     empty.registered_commands = []
     alone = typer.Typer(add_completion=False)
-    alone.add_typer(empty, name=name, cls=Group, help=GROUPS[name])
+    alone.add_typer(empty, name=name, cls=Group, description=GROUPS[name])
     group = cast("Group", cast("Group", typer.main.get_command(alone)).commands[name])
     found = {
         each.name or typer.main.get_command_name(each.callback.__name__): each
@@ -181,7 +184,10 @@ def _version(show: bool) -> None:  # noqa: FBT001 - typer's callback signature
 def _root(
     *,
     version: Annotated[  # noqa: ARG001 - its callback does the work
-        bool, typer.Option("--version", callback=_version, is_eager=True, help="Show the version.")
+        bool,
+        typer.Option(
+            "--version", callback=_version, is_eager=True, description="Show the version."
+        ),
     ] = False,
 ) -> None:
     """Keeps the key of an encrypted backup under a password, and limits the guesses.

@@ -24,29 +24,37 @@ if TYPE_CHECKING:
     from quorumvault_admin.site.hand_out import Written
     from quorumvault_admin.site.host import Host, RunningHost
     from quorumvault_admin.site.requests import Received
-    from quorumvault_admin.site.site_file import SiteFile
 
     _OwnSteps = Mapping[str, Callable[..., None]]
 
 app = typer.Typer(no_args_is_help=True)
 
 STEPS_FILE: Final = ".steps"
-"""In the site's folder: the steps that deploy/site/quorumvault carries out, as lines of shell."""
+"""The file in the site's folder that lists, as shell commands, the steps for the script
+deploy/site/quorumvault to carry out."""
 _NAME_OF_A_REQUEST: Final = r"(seat[1-9]|services)\.request$"
 
 Folder = Annotated[
-    Path | None, typer.Option(help="Act on this folder of 'site unpack', not on this machine.")
+    Path | None,
+    typer.Option(description="Act on this folder of 'site unpack', not on this machine."),
 ]
 Fingerprint = Annotated[
-    str | None, typer.Option(help="The coordinator's fingerprint, instead of a question.")
+    str | None, typer.Option(description="The coordinator's fingerprint, instead of a question.")
 ]
 Package = Annotated[
-    Path | None, typer.Option(help="The seat package, if neither the file nor the machine has it.")
+    Path | None,
+    typer.Option(description="The seat package, if neither the file nor the machine has it."),
 ]
 
 
 def _machine() -> RunningHost:
-    """The script for Docker describes its machine in the variables SITE_*."""
+    """Return the object through which `site` commands manage this machine.
+
+    Its class depends on whether the machine uses Compose or the Debian package.
+
+    On a machine with Compose, the script deploy/site/quorumvault passes the details in the
+    environment variables SITE_*.
+    """
     from quorumvault_admin.site import compose, debian
     from quorumvault_admin.site.compose_view import ComposeView
 
@@ -83,11 +91,14 @@ def _host(folder: Path | None) -> Host:
 
 def show_written(written: Sequence[Written]) -> None:
     """Tell the coordinator which file goes where."""
-    from quorumvault_admin.site.tenant_tables import SOURCE
+    from quorumvault_admin.site.tenant_tables import SOURCE, implied, without_limits
 
     if not written:
         return
-    if not written[0].file.tables:
+    first = written[0].file
+    if names := without_limits(first.tables or implied(first.tenants)):
+        print_message(f"Warning: these files {_without_limits(names)}.")
+    if not first.tables:
         print_message(
             f"Warning: the cluster directory has no {SOURCE}, so a new machine cannot start a "
             "replaced or restored node until it gets the [[tenants]] (docs/operate/configure.md)."
@@ -97,13 +108,14 @@ def show_written(written: Sequence[Written]) -> None:
         place = f"node {file.entry.id} in {file.entry.dc}" if file.entry else "backups and probe"
         secret = "; SECRET, so keep no copy" if file.key else ""
         print_message(f"  {path}  ({place}{secret})")
-    print_message(
-        f"Tell them this fingerprint through another channel: {written[0].file.fingerprint}"
-    )
+    print_message(f"Tell them this fingerprint through another channel: {first.fingerprint}")
 
 
 def hand_out_changes(directory: Path) -> bool:
-    """Write the site files that a command has outdated. False means that the vault uses none."""
+    """Write new site files after a command has changed the cluster directory.
+
+    Return False if the vault does not use site files.
+    """
     from quorumvault_admin.site import hand_out
 
     if not hand_out.uses_site_files(directory):
@@ -118,7 +130,16 @@ def hand_out_changes(directory: Path) -> bool:
 
 
 @app.command("files")
-def files(directory: Annotated[Path, typer.Argument(help="The cluster directory.")]) -> None:
+def files(
+    directory: Annotated[Path, typer.Argument(description="The cluster directory.")],
+    allow_no_sign_in_limits: Annotated[
+        bool,
+        typer.Option(
+            "--allow-no-sign-in-limits",
+            description="Accept a new tenant that lacks a sign-in limit.",
+        ),
+    ] = False,
+) -> None:
     """Write a site file for each machine, into the folder 'sites' beside the cluster directory.
 
     Private keys of nodes move from the directory into these files. From then on, each command that
@@ -129,25 +150,28 @@ def files(directory: Annotated[Path, typer.Argument(help="The cluster directory.
     from quorumvault_admin.site import hand_out
 
     key_pair.check_clock(ClockCheck(print_warning, trusted=True), *key_pair.issued_in(directory))
-    written = hand_out.write(directory, every=True)
-    _name_unlimited_tenants(written[0].file)
-    show_written(written)
-
-
-def _name_unlimited_tenants(file: SiteFile) -> None:
-    from quorumvault_admin.site import tenant_tables
-
-    if names := tenant_tables.without_limits(file.tables or tenant_tables.implied(file.tenants)):
-        print_message(
-            f"Warning: these files do not give {', '.join(map(repr, names))} both sign-in limits, "
-            "so one stolen token can destroy its user's key. If a tenant's tokens have auth_time, "
-            "add max_auth_age_s = 600 and guesses_per_sign_in = 3 to its table "
-            "(docs/apps/tokens.md)."
+    if not allow_no_sign_in_limits and (names := hand_out.new_tenants_without_limits(directory)):
+        raise Failure(
+            f"no file was written, because the tables {_without_limits(names)}. Otherwise add "
+            "--allow-no-sign-in-limits",
+            Exit.USAGE,
         )
+    show_written(hand_out.write(directory, every=True))
+
+
+def _without_limits(names: Sequence[str]) -> str:
+    return (
+        f"do not give {', '.join(map(repr, names))} both sign-in limits, so one stolen token can "
+        "destroy its user's key. If a tenant's tokens have auth_time, add max_auth_age_s = 600 and "
+        "guesses_per_sign_in = 3 to its table (docs/apps/tokens.md)"
+    )
 
 
 def _show(plan: Plan, given: str | None) -> None:
-    """Print the plan, and compare its fingerprint with the one that was given."""
+    """Print the plan of `site apply`, and check the site file's fingerprint.
+
+    If the operator has `given` a fingerprint, the command ends unless the two match.
+    """
     from quorumvault_admin.site.site_file import same_fingerprint
 
     print_message(f"For {plan.identity}, this will:")
@@ -190,7 +214,7 @@ def _confirm(plan: Plan, given: str | None) -> None:
 
 
 def _ask_for_hsm() -> str:
-    """There is no default answer, so that nobody chooses SoftHSM by accident."""
+    """Ask which HSM to use. There is no default, so that nobody chooses SoftHSM by accident."""
     from quorumvault_admin.errors import InvalidInputError
     from quorumvault_admin.site.host import HSM_STEP, hsm_module
     from quorumvault_cli.terminal import ask, can_ask
@@ -223,8 +247,9 @@ def _seat(label: str) -> int:
 def confirm_requests(received: Sequence[Received], given: Sequence[str]) -> None:
     """End the command unless each request is from the machine that it names.
 
-    The signer says whose it is with `MACHINE=` before its fingerprint, or else the machine vouches
-    for it. The sender chooses the file's name, so that is enough only if no voucher is due.
+    The user can state a request's sender by writing `MACHINE=` before its fingerprint. It is also
+    enough if the machine has vouched for the request with its present key. The sender chooses the
+    file's name, so the name is enough only if that key is unknown. Otherwise the user is asked.
     """
     from quorumvault_admin.site.site_file import machine_name, same_fingerprint
 
@@ -258,10 +283,11 @@ def confirm_requests(received: Sequence[Received], given: Sequence[str]) -> None
 @app.command("apply")
 def apply(
     file: Annotated[
-        Path | None, typer.Argument(help="The site file. Leave it out if only settings changed.")
+        Path | None,
+        typer.Argument(description="The site file. Leave it out if only settings changed."),
     ] = None,
     image: Annotated[
-        str | None, typer.Option(help="With Docker: upgrade or go back to this image.")
+        str | None, typer.Option(description="With Docker: upgrade or go back to this image.")
     ] = None,
     fingerprint: Fingerprint = None,
     package: Package = None,
@@ -269,27 +295,33 @@ def apply(
         str | None,
         typer.Option(
             metavar="LIBRARY",
-            help="For a node on a new machine, instead of a question: the path of the HSM's "
+            description="For a node on a new machine, instead of a question: the path of the HSM's "
             "PKCS#11 library, or 'softhsm' for a test.",
         ),
     ] = None,
     url: Annotated[
         str | None,
-        typer.Option("--from", metavar="URL", help="The storage of the backups, for a restore."),
+        typer.Option(
+            "--from", metavar="URL", description="The storage of the backups, for a restore."
+        ),
     ] = None,
     storage_option: StorageOption = None,
-    start: Annotated[bool, typer.Option(help="With --no-start, only write the files.")] = True,
+    start: Annotated[
+        bool, typer.Option(description="With --no-start, only write the files.")
+    ] = True,
     dry_run: DryRun = False,
     force: Annotated[
         bool,
         typer.Option(
-            "--force", help="Go on although another node is down, or the backups' storage fails."
+            "--force",
+            description="Go on although another node is down, or the backups' storage fails.",
         ),
     ] = False,
     yes: Annotated[
-        bool, typer.Option("--yes", help="The custodians have agreed to the restore; do not ask.")
+        bool,
+        typer.Option("--yes", description="The custodians have agreed to the restore; do not ask."),
     ] = False,
-    wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for the programs.")] = 300,
+    wait: Annotated[int, typer.Option(ge=1, description="Seconds to wait for the programs.")] = 300,
 ) -> None:
     """Install or update this machine: its node, or the backup service and the probe.
 
@@ -380,8 +412,8 @@ def _run_with_systemd(run: Apply, plan: Plan, own_steps: _OwnSteps) -> None:
 
 @app.command("unpack")
 def unpack(
-    file: Annotated[Path, typer.Argument(help="The site file.")],
-    folder: Annotated[Path, typer.Option(help="The folder to create or update.")],
+    file: Annotated[Path, typer.Argument(description="The site file.")],
+    folder: Annotated[Path, typer.Option(description="The folder to create or update.")],
     fingerprint: Fingerprint = None,
     package: Package = None,
 ) -> None:
@@ -421,7 +453,10 @@ def request(folder: Folder = None) -> None:
 @app.command("erase")
 def erase(
     old: Annotated[
-        bool, typer.Option("--old", help="Erase only what a replacement or restore has set aside.")
+        bool,
+        typer.Option(
+            "--old", description="Erase only what a replacement or restore has set aside."
+        ),
     ] = False,
     folder: Folder = None,
     yes: Yes = False,
@@ -447,10 +482,14 @@ def erase(
 
 @app.command("script")
 def script(
-    image: Annotated[str, typer.Option(help="This image's name.")] = f"quorumvault:{VERSION}",
+    image: Annotated[
+        str, typer.Option(description="This image's name.")
+    ] = f"quorumvault:{VERSION}",
     install: Annotated[
         bool,
-        typer.Option("--install", help="Print commands for 'sudo sh' that install the script."),
+        typer.Option(
+            "--install", description="Print commands for 'sudo sh' that install the script."
+        ),
     ] = False,
 ) -> None:
     """Print the script that provides the command 'quorumvault' on a machine with only Docker."""

@@ -78,7 +78,10 @@ def choose(question: str, answers: Sequence[str]) -> str:
 
 
 def ask_secret(question: str, *, echo: bool = False, tabs: bool = False, advice: str = "") -> str:
-    """Read a secret without the terminal's own codes. Every typed secret is read here.
+    """Ask for a secret on the terminal. Every typed secret is read here.
+
+    The markers that a terminal puts around pasted text are removed. If the input has other control
+    characters, as from an arrow key, the user is asked again.
 
     Args:
         question: the prompt.

@@ -31,7 +31,10 @@ _OUTPUT: Final = "the output of --token-command"
 
 
 class TokenCommand(Struct, frozen=True):
-    """A command with the folder and the PATH in which it was given, which cron does not have."""
+    """A token command, with the working directory and the PATH that it was first given with.
+
+    Both are saved, because they are different when cron runs the command.
+    """
 
     text: str
     folder: str
@@ -39,7 +42,7 @@ class TokenCommand(Struct, frozen=True):
 
     @classmethod
     def here(cls, text: str) -> Self:
-        """The command as it was just typed."""
+        """Return the command with the current working directory and PATH."""
         return cls(text, os.getcwd(), os.environ.get("PATH", os.defpath))  # noqa: PTH109
 
 
@@ -58,7 +61,7 @@ class CommandTokens:
         self._fetched_s = 0.0
 
     def __call__(self) -> str:
-        """The token."""
+        """Return the account's token, running the command again if the last token is old."""
         # The system clock also advances while a laptop sleeps.
         if not self._token or abs(time.time() - self._fetched_s) >= REUSE_S:
             self._token = fetch_token(self._command, self._timeout_s)
@@ -117,7 +120,11 @@ def _run(command: TokenCommand, timeout_s: float, stop: Event | None) -> bytes:
 
 
 def _read(process: subprocess.Popen[bytes], timeout_s: float, stop: Event) -> bytes:
-    """The output until the command ends. An agent that it has started may keep the pipe open."""
+    """Read the command's output until the command exits.
+
+    This does not wait for the pipe to close, because a background process that the command has
+    started may keep it open.
+    """
     output, deadline_s = b"", time.monotonic() + timeout_s
     with selectors.DefaultSelector() as selector:
         if process.stdout is not None:

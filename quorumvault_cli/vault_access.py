@@ -1,4 +1,4 @@
-"""How `record` and `backup` reach a vault: by a connection file, by endpoints, or by both."""
+"""Opens a vault for `record` and `backup`, from a connection file, from --endpoint, or both."""
 
 from __future__ import annotations
 
@@ -50,7 +50,11 @@ class VaultAccess:
         return any(map(os.path.exists, filter(None, (self.default_state, self.previous_state))))
 
     def open_vault(self, state: Path | None) -> Vault:
-        """The client; the default state file continues that of the previous vault."""
+        """Return a client that uses this state file.
+
+        If the default state file does not exist yet, the account's state file for the previous
+        vault of a succession is renamed to it.
+        """
         from quorumvault.vault import Vault
 
         if self.previous_state and state == self.default_state and not self.default_state.exists():
@@ -66,13 +70,18 @@ def disable_core_dumps() -> None:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 
 
-def vault_access(options: VaultOptions, tokens: Callable[[], str] | None = None) -> VaultAccess:
-    """Use the connection file of a command's options, its endpoints, or the file at those.
+def vault_access(
+    options: VaultOptions, tokens: Callable[[], str] | None = None, *, nfd_guess: bool = False
+) -> VaultAccess:
+    """Work out from a command's options how to reach the vault.
 
-    `tokens` takes the place of `--token-command`, for a command that was saved earlier.
+    The options may give a connection file, endpoints, or both. With both, the endpoints replace
+    those in the file. `tokens` takes the place of `--token-command`, for a token command that was
+    saved earlier. `nfd_guess` applies only if there is no connection file. A backup profile needs
+    it, because release 0.1.0 may have created the profile.
 
     Raises:
-        typer.BadParameter: the options have neither.
+        typer.BadParameter: the options give neither a connection file nor endpoints.
         InputError, VaultError: a file cannot be used, or the token command fails.
 
     """
@@ -101,11 +110,16 @@ def vault_access(options: VaultOptions, tokens: Callable[[], str] | None = None)
         raise typer.BadParameter(
             "--endpoint needs --connection, or --ca and either --token-file or --token-command"
         )
-    return _by_endpoints(options, options.endpoint, options.ca, source)
+    access = _by_endpoints(options, options.endpoint, options.ca, source)
+    return replace(access, arguments={**access.arguments, "nfd_guess": nfd_guess})
 
 
 def _endpoints(urls: list[str], listed: Sequence[Endpoint] = ()) -> list[Endpoint]:
-    """A listed URL keeps its node and seat. At any other, the node's certificate names them."""
+    """Return the endpoints for the URLs of `--endpoint`.
+
+    A URL that is among `listed` keeps its node id and seat. For any other URL, they are learnt from
+    the node's certificate.
+    """
     from quorumvault import Endpoint
 
     known = {each.url: each for each in listed}
@@ -114,7 +128,7 @@ def _endpoints(urls: list[str], listed: Sequence[Endpoint] = ()) -> list[Endpoin
 
 
 def check_one_token(options: VaultOptions) -> None:
-    """Refuse two sources of the token."""
+    """Refuse options that give both --token-file and --token-command."""
     if options.token_command is not None and options.token_file is not None:
         raise typer.BadParameter(
             "--token-file and --token-command exclude each other; give only one"
@@ -122,7 +136,7 @@ def check_one_token(options: VaultOptions) -> None:
 
 
 def report_unused_pins(options: VaultOptions, saved_connection: str | None = None) -> None:
-    """Say so if the command ignores a connection file, or `--ca`."""
+    """Warn if the command ignores a connection file or the option `--ca`."""
     displaced = saved_connection or os.environ.get("QUORUMVAULT_CONNECTION")
     if displaced and options.endpoint and not options.connection_file:
         say(
@@ -152,7 +166,7 @@ def _by_connection(options: VaultOptions, path: Path, account: str) -> VaultAcce
 
 
 def _by_tokens(options: VaultOptions, path: Path, source: TokenSource) -> VaultAccess:
-    """By a connection file and a token that somebody else has signed."""
+    """Set up access with a connection file and a token that somebody else has signed."""
     from quorumvault import connection
 
     vaults = connection.VaultMap(path)
@@ -197,12 +211,15 @@ def _by_endpoints(
 
 
 def _authority(arguments: VaultArguments) -> Path | bytes:
-    """The file of the authority, or the content that such a file would have."""
+    """Return the path of the CA's certificate file, or the certificate itself if it is inline."""
     return arguments["ca_file"] or (arguments["ca_pem"] or "").encode()
 
 
 def _token(source: TokenSource, option: str) -> tuple[Token, dict[str, object]]:
-    """The token for the SDK and its claims; `option` names the source if that is a file."""
+    """Return the token or token function for the SDK, and the token's claims.
+
+    If `source` is a file, errors refer to it as `option`.
+    """
     if isinstance(source, Path):
         token = read_token(source, option)
         return token, _claims(token, option)
@@ -210,7 +227,7 @@ def _token(source: TokenSource, option: str) -> tuple[Token, dict[str, object]]:
 
 
 def _claims(token: str, option: str) -> dict[str, object]:
-    """The claims, to find the state file; only the vault verifies the token."""
+    """Return the token's unverified claims, which are needed to find the account's state file."""
     claims = claims_of(token)
     if claims is None or not isinstance(claims.get("iss"), str):
         raise typer.BadParameter(f"{option} does not hold a JWT with iss")
@@ -218,7 +235,11 @@ def _claims(token: str, option: str) -> dict[str, object]:
 
 
 def _state_of_token(ca: Path | bytes, claims: dict[str, object], account: str | None) -> Path:
-    """The default state file. The tenant may name its accounts in another claim than `sub`."""
+    """Return the path of the default state file for a token's account.
+
+    `account` is considered too, because the tenant may name its accounts in another claim than
+    `sub`.
+    """
     issuer = str(claims["iss"])
     lasting = {name: value for name, value in claims.items() if name not in _CHANGING_CLAIMS}
     subject = name_in(claims.get("sub")) or json.dumps(lasting, sort_keys=True)

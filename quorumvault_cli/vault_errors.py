@@ -24,6 +24,7 @@ _CODES: Final[dict[type[Exception], Exit]] = {
     errors.Superseded: Exit.CONFLICT,
     errors.Conflict: Exit.CONFLICT,
     errors.LastGuesses: Exit.USAGE,
+    errors.WeakPassword: Exit.USAGE,
     errors.Unfinished: Exit.CONFLICT,
 }
 
@@ -38,7 +39,10 @@ def exit_code(error: errors.VaultError) -> Exit:
 
 
 def kind_of(error: Exception) -> str:
-    """The error's name in JSON. Scripts know the state of another account as `Tampered`."""
+    """Return the error's name for JSON output.
+
+    `OtherAccount` is reported as `Tampered`, because scripts know it by that name.
+    """
     return (errors.Tampered if isinstance(error, errors.OtherAccount) else type(error)).__name__
 
 
@@ -57,6 +61,8 @@ def facts(error: errors.VaultError) -> dict[str, object]:
             "verified": error.verified,
             "counted": error.counted,
         }
+    if isinstance(error, errors.WeakPassword):
+        found["reason"] = error.reason
     if isinstance(error, errors.Unavailable):
         found |= {
             "reason": error.reason,

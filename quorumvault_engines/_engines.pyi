@@ -2,8 +2,8 @@
 """The Python interface of the Rust crate.
 
 OPAQUE and group functions raise ValueError for malformed input (wrong length, non-canonical or
-identity element), and release the GIL if they are slow. After a Rust panic, Raft methods end the
-process with a message on stderr, because the Raft state could be inconsistent.
+identity element), and run without the GIL if they are slow. After a Rust panic, Raft methods end
+the process with a message on stderr, because the Raft state could be inconsistent.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,49 +27,59 @@ def state_hash_change(record_id: bytes, old: bytes | None, new: bytes | None, /)
     """Return what to add to a state hash, big-endian, when a value replaces another."""
 
 class Tally:
-    """A census under way (`cluster.storage.census`). `rules` are (shards, limit).
+    """Running totals over a store's records or ledger rows (`cluster.storage.census`).
 
-    The methods that add release the GIL, and raise ValueError for a row that is not valid.
+    `rules` is the number of shards and the limit of guesses. The `add_…` methods run without the
+    GIL, and raise ValueError for a row that is not valid.
     """
 
     count: int
     size: int
     active: int
     locked: int
+    undone: int
     def add_records(self, packed: bytes, shard: int, rules: tuple[int, int]) -> None: ...
     def add_ledger_rows(self, packed: bytes) -> None: ...
     def hash(self) -> bytes: ...
     def full(self) -> list[tuple[bytes, int]]: ...
     def ended(self) -> bytes: ...
+    def hidden(self) -> bytes: ...
 
 class StoreFile:
     """The data file of a store that is not open, read without LMDB: damage cannot crash it."""
 
     def __init__(self, path: Path) -> None: ...
     def look_up(self, table: str, key: bytes) -> bytes | None:
-        """Return MAC and value, unchecked; None also for a value that has pages of its own."""
+        """Return a key's MAC and value without checking them.
+
+        The result is None if the key is absent, and also if its value is so large that it has pages
+        of its own.
+        """
     def check_branches(self) -> None:
         """Check all pages but the leaves of the tables; this needs no key."""
     def check(
         self, state_key: bytes, rules: tuple[int, int] | None, workers: int
     ) -> dict[tuple[str, bytes], Tally | None]:
-        """Check all pages, MACs and sums, on one worker's share of the cores, without the GIL.
+        """Check all pages, MACs and sums without the GIL, using the cores divided by `workers`.
 
-        With `rules`, it returns a tally of the ledger and of each slot that has records, by table
-        and prefix of the keys; None where a row is not valid.
+        With `rules`, it also returns a `Tally` for the ledger and for each slot that has records.
+        They are indexed by table and key prefix. A tally is None if one of its rows is not valid.
         """
 
 class StoreEnv:
     """An open LMDB environment, for any thread. Reads check the MAC and remove it.
 
-    Once another state is written over data.mdb, reads, `commit` and `space` raise StoreDamage. If
-    only lock.mdb is older, they raise OSError.
+    If data.mdb is overwritten with another copy while it is open, reads, `commit` and `space` raise
+    StoreDamage. If only lock.mdb is overwritten with an older copy, they raise OSError.
     """
 
     def __init__(self, path: Path, state_key: bytes, map_bytes: int, *, new: bool) -> None:
-        """The caller has locked the directory, and scanned the store unless it is `new`."""
+        """Open the store at `path`, or create it if it is `new`.
+
+        The caller must have locked the directory, and checked the file of an existing store.
+        """
     def commit(self, ops: Sequence[StoreOp]) -> None:
-        """Write one transaction with MACs, sums and fsync; releases the GIL."""
+        """Write one transaction with MACs, sums and fsync, without the GIL."""
     def get(self, table: str, key: bytes) -> bytes | None:
         """Return a value of the last durable transaction."""
     def view(self, *, release_gil: bool) -> StoreView:
@@ -82,7 +92,11 @@ class StoreEnv:
         """Refuse further calls; the files are closed with the last view."""
 
 class StoreView:
-    """A read transaction. A range comes in parts, each with the `lo` of the next one, or None."""
+    """A read transaction.
+
+    `items` and `packed` return a range of keys in parts. Each part comes with the `lo` at which the
+    next part begins, or None after the last one.
+    """
 
     def get(self, table: str, key: bytes) -> bytes | None: ...
     def items(
@@ -94,7 +108,10 @@ class StoreView:
     def close(self) -> None: ...
 
 class CommitQueue:
-    """Batches on their way to the disk thread."""
+    """Passes batches of writes to the thread that commits them.
+
+    It also reports when each batch is durable.
+    """
 
     def submit(self, ops: Sequence[StoreOp] | None) -> None:
         """Add a batch; None ends `serve` after those before it."""
@@ -149,7 +166,11 @@ def threshold_share_proven(
     subset_prfs: SubsetPrfs,
     element: bytes,
 ) -> tuple[bytes, bytes, bytes]:
-    """(share 32, K_j = k_j·G 32, DLEQ proof 64) for a registration start."""
+    """Compute a seat's share for a registration start, with a proof that it is well formed.
+
+    Returns the share, the seat's public point K_j = k_j·G, and the DLEQ proof that both have the
+    same k_j. They have 32, 32 and 64 bytes.
+    """
 
 def threshold_verify(
     cluster_id: bytes,
@@ -184,9 +205,10 @@ def signed_share_flaw(
     """
 
 def signed_shares_agreeing(answers: Sequence[tuple[int, bytes, bytes, bytes]]) -> list[int] | None:
-    """The positions of three equal answers whose shares combine to their evaluation, if any.
+    """Find three answers that agree, and whose shares combine to the evaluation that they state.
 
-    An answer is (seat, share, registration_id, response), and its share must have no flaw.
+    Returns their positions in `answers`, or None. An answer is (seat, share, registration_id,
+    response), and its share must have passed `signed_share_flaw`.
     """
 
 def threshold_combine(shares: Sequence[tuple[int, bytes]]) -> bytes:
@@ -212,7 +234,10 @@ def threshold_liars(t: int, shares: Sequence[tuple[int, bytes]]) -> tuple[bytes 
 # ---------------------------------------------------------------- OPAQUE server (RFC 9807)
 
 def opaque_derive_key_pair(seed: bytes) -> tuple[bytes, bytes]:
-    """RFC 9807 DeriveDiffieHellmanKeyPair of a 32-byte seed: (private 32, public 32)."""
+    """Derive a private and a public key of 32 bytes each from a 32-byte seed.
+
+    This is DeriveDiffieHellmanKeyPair of RFC 9807.
+    """
 
 def opaque_registration_response(evaluated: bytes, server_public_key: bytes) -> bytes:
     """The 64 bytes of the server's answer to a registration request."""
@@ -233,20 +258,26 @@ def opaque_ke2(
 # ---------------------------------------------------------------- OPAQUE client (opaque-ke 4)
 
 def opaque_registration_start(password: bytes) -> tuple[bytes, bytes]:
-    """(client state, request 32). The state is secret: store it with mode 0600 and never log it."""
+    """Begin an OPAQUE registration, and return the client's state and the 32-byte request.
+
+    The state is secret: store it with mode 0600 and never log it.
+    """
 
 def opaque_registration_finish(
     state: bytes, password: bytes, response: bytes, *, hazmat_identity_ksf: bool = False
 ) -> tuple[bytes, bytes, bytes]:
-    """(record 192, export_key 64, server public key 32). Runs Argon2id (64 MiB, GIL released)."""
+    """Return (record 192, export_key 64, server public key 32), with their sizes in bytes.
+
+    It runs Argon2id, with 64 MiB and without the GIL.
+    """
 
 def opaque_login_start(password: bytes) -> tuple[bytes, bytes]:
-    """(client state, KE1 96)."""
+    """Begin an OPAQUE login, and return the client's state and the 96-byte message KE1."""
 
 def opaque_login_finish(
     state: bytes, password: bytes, ke2: bytes, *, hazmat_identity_ksf: bool = False
 ) -> tuple[bytes, bytes]:
-    """(export_key 64, server public key 32).
+    """Finish an OPAQUE login; return the 64-byte export key and the server's 32-byte public key.
 
     Raises OpaqueOpenError for a wrong password or a wrong share, and MemoryError if Argon2id does
     not get its memory.
@@ -270,7 +301,10 @@ class ProposalDropped(Exception):  # noqa: N818 - raft-rs uses this name
     """This node is not the leader, a transfer is under way, or the uncommitted log is too large."""
 
 class Ready:
-    """What the host must do for one group, in the order of raft-host.md, One turn, step 5."""
+    """The work that Raft has for one group: messages to send, and entries to store and apply.
+
+    The host must do it in the order of raft-host.md, One turn, step 5.
+    """
 
     number: int
     must_sync: bool
@@ -482,8 +516,9 @@ class MultiRaft:
     def set_reluctant(self, shard: int, reluctant: bool) -> None:
         """While true, the group starts no election, not even after `campaign` or MsgTimeoutNow.
 
-        Its present round of pre-votes ends. It follows, votes and leads as before. This is stricter
-        than a reluctant node of `cluster.host`, which campaigns after all others.
+        A round of pre-votes that is under way ends. The group follows, votes and leads as before.
+        This is stricter than "reluctant" in `cluster.host`, where such a node still campaigns, but
+        after all others.
         """
     def term_at(self, shard: int, index: int) -> int | None:
         """Return the term of an entry; None outside the log, except for the last removed entry."""
@@ -505,7 +540,11 @@ class Pairs:
     """Values by record id, in one byte string of `id[32] ‖ u32 length ‖ value`; immutable."""
 
     def __init__(self, packed: bytes, most: int | None = None) -> None:
-        """Raises ValueError: a pair is cut, the ids do not ascend, or there are over `most`."""
+        """Check and wrap the packed pairs.
+
+        Raises ValueError if a pair is truncated, the ids do not ascend, or there are more than
+        `most` pairs.
+        """
 
     def __len__(self) -> int: ...
     def get(self, record_id: bytes) -> bytes | None:
@@ -530,7 +569,7 @@ class Pairs:
         """The ids whose values differ, or that only one side has; ascending."""
 
     def updated(self, changes: dict[bytes, bytes | None]) -> Pairs:
-        """A copy with these values; None removes a pair."""
+        """Return a copy with these values changed. A value of None removes its pair."""
 
 def usual_restored(
     backed_up: Pairs,
@@ -541,9 +580,11 @@ def usual_restored(
     kept_span: int,
     made_up: Sequence[bytes],
 ) -> tuple[Pairs, Pairs, list[bytes]]:
-    """Apply `restore.restored` and `restore.derived_row` to the usual records of a backup.
+    """Restore the ordinary records of a backup, as `restore.restored` and `derived_row` would.
 
-    Returns their new records, their ledger rows, and the ids that the caller must judge itself.
+    A record is ordinary if it is valid, has no pending registration and no extension, and keeps
+    none of its attempts. Returns the new records, their ledger rows, and the ids of all other
+    records, which the caller must handle itself.
     """
 
 def whole_cores() -> int:
@@ -558,10 +599,11 @@ def usual_rows(
     complete: bool,
     threads: int = 1,
 ) -> tuple[Pairs, list[bytes]]:
-    """Apply `ledger.on_snapshot` to the usual records; `eras` are start and end of the epoch.
+    """Apply `ledger.on_snapshot` to the ordinary records of a snapshot.
 
-    Returns the rows to add to the ledger `own`, and the ids that the caller must judge itself.
-    Every other record is valid, needs no level above the first, and leaves its row as it is.
+    A record is ordinary if it is valid and active, needs no level above the first, and its ledger
+    row is absent or up to date. `eras` are the start and the end of the epoch. Returns the rows to
+    add to the ledger `own`, and the ids of all other records, which the caller must handle itself.
     """
 
 # ---------------------------------------------------------------- the client's core
@@ -572,48 +614,67 @@ class CoreError(Exception):
 
 @final
 class CoreMemory:
-    """What calls leave to later calls of the process (clients/core/src/memory.rs)."""
+    """What SDK calls remember for later calls in the same process (clients/core/src/memory.rs)."""
 
     def __new__(cls) -> CoreMemory: ...
     def for_connection(self) -> CoreMemory:
-        """A memory that shares only the guesses of the process with this one."""
+        """Return a memory for another connection.
+
+        It shares with this one only the process's interrupted attempts and wrong last guesses.
+        """
 
     def for_account(self) -> CoreMemory:
-        """A memory that also shares what is known about the nodes."""
+        """Return a memory for another account of the same connection.
+
+        It shares what `for_connection` does, and also what is known about the nodes.
+        """
 
     def forget_nodes(self) -> None:
-        """Let the nodes race again."""
+        """Forget what is known about the nodes, so that the next call looks for the fastest one.
+
+        A near node that had failed can then be chosen again.
+        """
 
     def forget_guesses(self) -> None:
-        """Forget the interrupted attempts and the wrong last guesses of the process."""
+        """Forget the interrupted attempts and the wrong last guesses that the process remembers."""
 
 @final
 class CoreCall:
-    """One call, which its host drives step by step."""
+    """One SDK call in the client's core, which the SDK drives one effect at a time."""
 
     def __new__(cls, task: bytes, memory: CoreMemory) -> CoreCall: ...
     def step(self, given: bytes) -> bytes:
         """Take the result of one effect, and return what the host must do next."""
 
     def close(self) -> None:
-        """End the call, which then leaves what it has learned in its memory."""
+        """End the call, and save what it has learned in its `CoreMemory`."""
 
 def core_stretch(given: bytes) -> bytes:
-    """Perform the effect `stretch`, without the GIL."""
+    """Run Argon2id for the core's effect `stretch`, without the GIL."""
 
 def core_password_forms(typed: bytes, nfd_guess: bool) -> tuple[bytes, bytes | None]:
-    """The first form of a task's password, and the second one if it has one."""
+    """Return the bytes of a typed password, and a second form to try, or None if it has none."""
 
 def core_check_certificate(peer: bytes, certificate: bytes) -> tuple[str, int, int | None]:
-    """The vault, node and seat that a certificate in DER names, if it is that of `peer`."""
+    """Check that a certificate in DER belongs to `peer`; return its vault id, node id and seat."""
 
 def core_provenance(
     sent_id: str, returned_ids: str, status: int, body: str
 ) -> tuple[bool, bool, str | None]:
-    """Whether a response is a cache's, whether it is no node's, and its id if that is in doubt."""
+    """Judge where an HTTP response came from, by the request ids that it returns.
+
+    Returns whether it came from a cache, whether it came from something other than a node, and the
+    returned id if that leaves open whether a cache has answered.
+    """
 
 def core_summarize_state(state: str, key: bytes) -> str:
-    """A summary of the state for each of its vaults (clients/core/src/saved.rs)."""
+    """Summarize a client's state file in JSON, for the current vault and any previous one.
+
+    Each summary says, for example, whether a registration or an attempt is unfinished.
+    """
 
 def core_disown_others(state: str, kept: bytes) -> str | None:
-    """The state in which no other registration is this device's; None if nothing changes."""
+    """Return the device's state in which only the registration `kept` counts as its own.
+
+    The result is None if that changes nothing.
+    """

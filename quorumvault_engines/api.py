@@ -26,7 +26,7 @@ MOVED: Final = "moved"
 LARGEST_TOKEN_BYTES: Final = 16_384
 """The most that a tenant can allow. A token of Entra ID with its 200 groups has about 12,000."""
 MAX_COUNTER: Final = 2**53
-"""Counters are smaller, so that every JSON decoder reads them exactly."""
+"""All counters are below this limit, so that every JSON decoder reads them exactly."""
 Counter = Annotated[int, Meta(ge=0, lt=MAX_COUNTER)]
 
 # ---------------------------------------------------------------- binary values
@@ -134,8 +134,10 @@ class RegistrationBody(Struct, frozen=True, omit_defaults=True):
     """PUT /v1/registrations/{registration_id}.
 
     Attributes:
-        signature: that of the activation, which only an account's first registration may include.
-        confirm: another node gets the signature at the same time, and proposes the commands.
+        signature: the signature that activates the registration at once. Only an account's first
+            registration may include it.
+        confirm: whether this node should only confirm the result, because another node gets the
+            signature at the same time and proposes the commands.
 
     """
 
@@ -170,6 +172,13 @@ class ProofBody(Struct, frozen=True):
     signature: Signature
 
 
+class UndoBody(Struct, frozen=True):
+    """POST /v1/record/undo."""
+
+    era: Counter
+    registration_id: Bytes32
+
+
 # ---------------------------------------------------------------- answers
 
 
@@ -192,7 +201,7 @@ class NodePlace(Struct, frozen=True):
 
 
 class Restored(Struct, frozen=True):
-    """The vault's latest restore, and the most guesses that it left an account."""
+    """The vault's latest restore, and the most guesses that an account had left after it."""
 
     epoch: Counter
     guesses: int
@@ -214,7 +223,7 @@ class VaultAnswer(Struct, frozen=True):
 
 
 class SignedShare(Struct, frozen=True):
-    """The answering seat's own share of a start, with its proof and the seat's signature."""
+    """The answering node's own share for a new registration, with its proof and signature."""
 
     element: Element
     point: Element
@@ -277,7 +286,7 @@ class ProofAnswer(Struct, frozen=True):
 
 
 class RecordState(StrEnum):
-    """What `GET /v1/record` calls it."""
+    """The state of a record, as `GET /v1/record` reports it."""
 
     NONE = "none"
     ACTIVE = "active"
@@ -286,10 +295,18 @@ class RecordState(StrEnum):
 
 
 class PendingAnswer(Struct, frozen=True):
-    """The pending registration of a record; `content` is absent when the HSM is away."""
+    """The pending registration of a record; `content` is absent while the HSM is unavailable."""
 
     registration_id: Bytes32
     content: Bytes32 | UnsetType = UNSET
+
+
+class DeletedKey(Struct, frozen=True):
+    """A key whose deletion can still be undone; times have the form 2027-01-09T15:04:05.678Z."""
+
+    registration_id: Bytes32
+    deleted_at: str
+    undo_until: str
 
 
 class RecordAnswer(Struct, frozen=True):
@@ -304,12 +321,22 @@ class RecordAnswer(Struct, frozen=True):
     content: Bytes32 | UnsetType = UNSET
     guesses_remaining: Counter | UnsetType = UNSET
     record_id: Bytes32 | UnsetType = UNSET
+    deleted: DeletedKey | UnsetType = UNSET
+    undone: bool | UnsetType = UNSET
 
 
 class DeletionAnswer(Struct, frozen=True):
     """DELETE /v1/record."""
 
     state: Literal["none"]
+    receipt: Receipt
+
+
+class UndoAnswer(Struct, frozen=True):
+    """POST /v1/record/undo."""
+
+    registration_id: Bytes32
+    guesses_remaining: Counter
     receipt: Receipt
 
 

@@ -20,13 +20,17 @@ SECRET_BYTES: Final = range(24, 65)
 
 
 class EventData(Struct, frozen=True, omit_defaults=True):
-    """The subject of an event."""
+    """The tenant and account that an event concerns, and the event's details.
+
+    A deletion that can be undone has `undo_until`, in RFC 3339.
+    """
 
     tenant: str
     account: str | None = None
     guesses_remaining: int | None = None
     version: int | None = None
     reason: str | None = None
+    undo_until: str | None = None
 
 
 class Event(Struct, frozen=True):

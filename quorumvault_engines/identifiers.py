@@ -12,6 +12,7 @@ from quorumvault_engines._engines import enc_sha256, hmac_sha256
 from quorumvault_engines.encoding import enc, u64
 
 if TYPE_CHECKING:
+    from collections.abc import Container
     from uuid import UUID
 
 ID_BYTES: Final = 32
@@ -23,6 +24,7 @@ SIGNATURE_BYTES: Final = 64
 PROOF_BOX_BYTES: Final = 61
 MAX_WRAPPED_KEY_BYTES: Final = 1024
 PROBE_ISSUER: Final = "quorumvault-probe"
+PROBE_CLAIM: Final = "quorumvault_probe"
 
 
 def record_id(record_key: bytes, cluster_id: UUID, iss: str, sub: str) -> bytes:
@@ -41,12 +43,24 @@ def account_hash(key: bytes, sub: str) -> bytes:
     return hmac_sha256(key, sub.encode())[:16]
 
 
-def is_probe(tenant: str, sub: str) -> bool:
-    """Whether an account is a probe's. An app's users may choose their names, so none of them is.
+def is_probe(tenant: str, sub: str, claims: Container[str]) -> bool:
+    """Whether a token belongs to the probe, which tests logins from outside.
 
-    The probe of the demo and of the Compose stack has no tenant of its own.
+    The probe of the demo and of the Compose stack has no tenant of its own, so it is recognized by
+    a claim. A name would not be enough: an app's users may choose their names, but not their
+    claims.
     """
-    return tenant == PROBE_ISSUER or (tenant == "demo" and sub.startswith("probe-"))
+    is_demos = tenant == "demo" and sub.startswith("probe-") and PROBE_CLAIM in claims
+    return tenant == PROBE_ISSUER or is_demos
+
+
+def is_test_account(tenant: str, sub: str) -> bool:
+    """Whether an account seems to belong to the probe or a load test, by its tenant or name.
+
+    Deletions of such accounts raise no alert. A user who chooses such a name only keeps their own
+    account out of the counts.
+    """
+    return tenant == PROBE_ISSUER or sub.startswith(("probe-", "load-", "drill-", "bench-"))
 
 
 def shard_of(record: bytes, shards: int) -> int:
@@ -65,7 +79,10 @@ def attempt_id(record: bytes, ke1: bytes) -> bytes:
 
 
 def pins_digest(cluster_id: UUID, suite: str, ksf: str, opaque_public_key: bytes) -> bytes:
-    """What a client expects of a vault, for a node to compare before it performs a request."""
+    """Hash the vault id, cipher suite, key stretching function and key that a client expects.
+
+    A node compares this digest with its own before it performs a request.
+    """
     return enc_sha256("pins", (cluster_id.bytes, suite.encode(), ksf.encode(), opaque_public_key))
 
 
@@ -75,10 +92,10 @@ def content(registration: bytes, record: bytes, proof_box: bytes, wrapped_key: b
 
 
 def activation_message(cluster_id: UUID, registration: bytes) -> bytes:
-    """The proof key signs this to activate a registration."""
+    """Return the message that a client signs with its proof key to activate a registration."""
     return enc("activate", cluster_id.bytes, registration)
 
 
 def prove_message(cluster_id: UUID, registration: bytes, era: int, attempt: bytes) -> bytes:
-    """The proof key signs this to prove that an attempt of this era had the right password."""
+    """Return the message that a client signs to prove that an attempt had the right password."""
     return enc("prove", cluster_id.bytes, registration, u64(era), attempt)

@@ -14,9 +14,10 @@ def process_ids() -> list[int]:
 
 
 def kill_session(leader: int) -> None:
-    """Kill the session of this process.
+    """Kill all processes in the session whose leader has the process id `leader`.
 
-    Its process group is not enough, because programs such as `timeout` make a group of their own.
+    Killing the leader's process group is not enough, because programs such as `timeout` make a
+    group of their own.
     """
     groups, killed = {leader}, set[int]()
     while groups:

@@ -1,4 +1,4 @@
-"""The time of all watchdogs: that in which this process ran (raft-host.md, Watchdogs).
+"""A clock for watchdogs that leaves out pauses of this process (raft-host.md, Watchdogs).
 
 The monotonic clock goes on while a process is stopped, by SIGSTOP, `docker pause` or a pause of its
 virtual machine. A watchdog on that clock would then blame a device whose answer the process could
@@ -20,9 +20,10 @@ if TYPE_CHECKING:
 GAP_SHARE: Final = 0.2
 """The part of a limit that one gap can use up."""
 LATENESS: Final = 1.5
-"""A gap counts in full up to this multiple of the usual time between two readings."""
+"""A gap between two readings of the clock always counts in full up to this multiple of their usual
+interval."""
 WAIT_SHARE: Final = GAP_SHARE / 2
-"""The part of a limit that one of its `waits` takes."""
+"""The longest timeout that `waits` yields, as a fraction of the limit."""
 
 
 class RunningClock:
@@ -35,7 +36,8 @@ class RunningClock:
         self._monotonic = monotonic
         self._longest_gap_s = max(GAP_SHARE * limit_s, LATENESS * every_s)
         self._last = (-math.inf, 0.0)
-        """The last reading of both clocks. One value, so that threads need no lock."""
+        """The monotonic time and the running time at the last reading. They are one tuple, so that
+        threads need no lock."""
 
     def now(self) -> float:
         """Return the seconds that this process has run since an arbitrary moment."""

@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+from quorumvault_engines.hkdf import derive_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -246,7 +246,7 @@ def _cipher(key: bytes, aad: bytes, header: bytes) -> AESGCM:
     if header[0] != HEADER_BYTES:
         raise ValueError("the sealed stream does not begin with its header's length")
     salt = header[1 : 1 + SALT_BYTES]
-    return AESGCM(HKDF(algorithm=SHA256(), length=32, salt=salt, info=aad).derive(key))
+    return AESGCM(derive_key("sha256", key, salt=salt, info=aad, length=32))
 
 
 def _nonce(header: bytes, number: int, *, last: bool) -> bytes:

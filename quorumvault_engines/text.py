@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from datetime import UTC, datetime
 from typing import Final
@@ -10,6 +11,12 @@ from typing import Final
 SIZE_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 TIME_UNITS: Final = ("d", "h", "min", "s")
 _UNITS_S: Final = (86_400, 3600, 60, 1)
+
+CONTROLS: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Control characters, line separators, direction overrides, and surrogates for invalid bytes.
+
+Unlike `printable`, this spares the special spaces and the joiners that ordinary writing needs.
+"""
 
 
 def printable(text: str, replacement: str = "?") -> str:

@@ -51,7 +51,10 @@ class _Context(_ssl._SSLContext):  # noqa: SLF001
 
 
 def new_context(*, server: bool = False) -> ssl.SSLContext:
-    """A context without authorities. That of a client verifies the certificate and its name."""
+    """Return a TLS context that trusts no authority yet.
+
+    A client's context verifies the server's certificate and its name.
+    """
     protocol = ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT
     return cast("ssl.SSLContext", _Context(protocol))
 

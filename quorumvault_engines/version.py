@@ -27,7 +27,7 @@ def commit(package: Path = Path(__file__).parent) -> str:
 
 
 def describe(version: str, commit_id: str) -> str:
-    """Both in one word, as semantic versions name a build: 0.4.0+ef448d8a41c2."""
+    """Join a version and a commit id as semantic versions name a build: 0.4.0+ef448d8a41c2."""
     return f"{version}+{commit_id}" if commit_id else version
 
 

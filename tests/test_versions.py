@@ -27,7 +27,7 @@ PLACES = [
     ("deploy/image/Dockerfile", f'image.version="{NUMBER}"'),
     ("docs/**/*.md", f"quorumvault[a-z-]*[_-]{NUMBER}"),
     ("docs/apps/kotlin.md", f"quorumvault-android:{NUMBER}"),
-    ("docs/apps/swift.md", f'from: "{NUMBER}"'),
+    ("clients/swift/README.md", f'from: "{NUMBER}"'),
     ("docs/internals/releasing.md", f"`v{NUMBER}`"),
 ]
 

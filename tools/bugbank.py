@@ -5,7 +5,8 @@ it, the rule that it breaks. For each one the current tree is copied and patched
 run, cheapest first, until one fails: seeds of the simulator, scenario tests in the simulator, unit
 tests. A patch that no check catches shows a gap in the checks. The first row is the control:
 without a patch no check may fail. With `Restores: N`, the simulator runs as with `--restores N`;
-with `Workers: N`, as with `--workers N`. Its devices are fast, so that a seed gets more work done.
+with `Workers: N`, as with `--workers N`. With `Undos: yes`, its clients also undo deletions. Its
+devices are fast, so that a seed gets more work done.
 
 Patches with `Crate: raft` change a copy of the raft crate. These and patches of the Rust sources in
 `quorumvault_engines/` and `clients/core/` are compiled, with a shared build directory in `target/`.
@@ -72,6 +73,8 @@ class Bug:
     """How often the simulator restores the vault in each seed."""
     workers: int
     """The most workers of a simulated node."""
+    undos: bool
+    """Whether the simulator's plans have undos and purges."""
 
     @property
     def compiled(self) -> bool:
@@ -129,6 +132,7 @@ def _read(path: Path) -> Bug:
         lines.get("Crate", ""),
         int(lines.get("Restores", 0)),
         int(lines.get("Workers", 1)),
+        lines.get("Undos") == "yes",
     )
 
 
@@ -223,7 +227,8 @@ _SEEDS = """
 import json, sys
 from chaos.sim.plan import Settings
 from chaos.sim.run import run_seed
-settings = Settings(restores=int(sys.argv[3]), workers=int(sys.argv[4]), slow_devices=False)
+restores, workers, undos = map(int, sys.argv[3:])
+settings = Settings(restores=restores, workers=workers, undos=bool(undos), slow_devices=False)
 for seed in range(int(sys.argv[1]), int(sys.argv[2]) + 1):
     print(json.dumps([seed, ""]), flush=True)
     verdict = run_seed(seed, settings)
@@ -233,9 +238,17 @@ for seed in range(int(sys.argv[1]), int(sys.argv[2]) + 1):
 """
 
 
-def simulate(tree: Path, row: BugResult, seeds: int, restores: int = 0, workers: int = 1) -> bool:
+def simulate(
+    tree: Path,
+    row: BugResult,
+    seeds: int,
+    restores: int = 0,
+    workers: int = 1,
+    *,
+    undos: bool = False,
+) -> bool:
     """Run seeds of the simulator; returns whether one failed."""
-    command = [sys.executable, "-c", _SEEDS, "1", str(seeds), str(restores), str(workers)]
+    command = [sys.executable, "-c", _SEEDS, *map(str, (1, seeds, restores, workers, int(undos)))]
     done = _run(command, tree, timeout=max(1, seeds) * SEED_S, PYTHONPATH=str(tree))
     lines = [json.loads(line) for line in done.stdout.splitlines() if line.startswith("[")]
     last, said = lines[-1] if lines else (0, "")
@@ -297,16 +310,18 @@ def tried(bug: Bug | None, seeds: int, *, simulator_only: bool = False) -> BugRe
         if not row.wrong:
             began = time.monotonic()
             restores, workers = (0, 1) if bug is None else (bug.restores, bug.workers)
-            caught = simulate(tree, row, seeds, restores, workers)
+            caught = simulate(tree, row, seeds, restores, workers, undos=bool(bug and bug.undos))
             _ = caught or simulator_only or _tests(tree, row, bug)
             row.seconds = time.monotonic() - began
     return row
 
 
 def _tests(tree: Path, row: BugResult, bug: Bug | None) -> bool:
-    """Run the bug's tests, or all; the control runs the tests of all bugs, restores and workers."""
+    """Run the bug's tests, or all. The control runs the tests and settings of all bugs."""
     if bug is None and (
-        simulate(tree, row, row.seeds, restores=1) or simulate(tree, row, row.seeds, workers=2)
+        simulate(tree, row, row.seeds, restores=1)
+        or simulate(tree, row, row.seeds, workers=2)
+        or simulate(tree, row, row.seeds, undos=True)
     ):
         return True
     named = bug.tests if bug is not None else sorted({t for each in bugs() for t in each.tests})

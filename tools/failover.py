@@ -16,9 +16,11 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
+import msgspec
 import typer
 
-from chaos.local.cluster import ProcessCluster
+from chaos.local.cluster import ProcessCluster, run
+from cluster.membership import cluster_file
 from node.monitoring.verdict import Silent
 from quorumvault import AsyncVault, Unavailable
 from quorumvault.connection import load
@@ -67,14 +69,26 @@ async def _outage_s(cluster: ProcessCluster, account: str, dead: list[int]) -> f
     raise TimeoutError(f"no answer within {GIVE_UP_S:g} s of losing nodes {dead}")
 
 
+async def _install(build: Build, cluster: ProcessCluster) -> None:
+    """Have the nodes run the build, at the highest level that it knows."""
+    program = "from cluster.levels import HIGHEST_LEVEL; print(HIGHEST_LEVEL)"
+    level = await run([str(build.python), "-c", program], build.environment(), "reading the level")
+    path = cluster.root / "cluster/cluster.json"
+    file = msgspec.structs.replace(cluster_file.load(path), stated_level=int(level))
+    cluster.cluster_file = file
+    cluster.write_configs()
+    for node in cluster.nodes.values():
+        cluster_file.save(node.cluster_file, file)
+        build.install_on(node)
+
+
 async def measure(wan: str, rounds: int, dead: int, build: Build) -> dict[str, Any]:
     """Measure several rounds, with nodes that run this build."""
     outages = []
     with tempfile.TemporaryDirectory(prefix="quorumvault-failover-") as folder:
         cluster = await ProcessCluster.create(Path(folder), wan=wan, shards=1)
         try:
-            for node in cluster.nodes.values():
-                build.install_on(node)
+            await _install(build, cluster)
             await cluster.start()
             client = AdminClient.from_connection(cluster.connection_file)
             for number in range(rounds):
@@ -103,9 +117,9 @@ async def measure(wan: str, rounds: int, dead: int, build: Build) -> dict[str, A
 
 
 def main(
-    wan: Annotated[str, typer.Option(help="lan, europe, world or none.")] = "world",
-    rounds: Annotated[int, typer.Option(min=1, max=100)] = 10,
-    dead: Annotated[int, typer.Option(min=1, max=2, help="How many nodes die at once.")] = 1,
+    wan: Annotated[str, typer.Option(description="lan, europe, world or none.")] = "world",
+    rounds: Annotated[int, typer.Option(ge=1, le=100)] = 10,
+    dead: Annotated[int, typer.Option(ge=1, le=2, description="How many nodes die at once.")] = 1,
 ) -> None:
     """Measure failover."""
     sys.stdout.write(json.dumps(asyncio.run(measure(wan, rounds, dead, Build()))) + "\n")

@@ -45,12 +45,18 @@ def _tasks(folder: Path) -> Iterator[_Task]:
 
 
 def process_cpu_s(pid: int) -> float:
-    """The clock of clock_getcpuclockid(3); raises OSError if the process has ended."""
+    """Return the CPU time that a process has used; raises OSError if it has ended.
+
+    This reads the same clock that clock_getcpuclockid(3) names.
+    """
     return time.clock_gettime(~pid << 3 | 2)
 
 
 def _exact_cpu_s(process: _Task) -> float:
-    """Ticks of 10 ms are too coarse for idle nodes."""
+    """Return a process's CPU time from its CPU clock, or from /proc if it has ended.
+
+    /proc counts in ticks of 10 ms, which are too coarse for idle nodes.
+    """
     try:
         return process_cpu_s(process.id)
     except OSError:
@@ -64,22 +70,28 @@ def growth(before: Mapping[K, float], after: Mapping[K, float]) -> dict[K, float
 
 @dataclass(frozen=True)
 class CpuUse:
-    """CPU seconds in an interval."""
+    """The CPU time that the clients, the servers and other programs used in one interval."""
 
     seconds: float
     clients_s: float
     servers_s: float | None
     """None unless all servers run on this machine."""
     threads_s: dict[str, list[float]]
-    """The servers' threads by kind: main, disk, hsm or other."""
+    """The CPU time of each thread of the servers, by its kind: main, disk, hsm or other."""
     other_percent: float
-    """Share of all cores that other programs took. Kernel threads work for the servers' disks."""
+    """The percentage of all cores that other programs used.
+
+    Kernel threads do not count, because they do the servers' disk I/O.
+    """
     stolen_percent: float
-    """Share of all cores that the host of a virtual machine withheld."""
+    """The percentage of all cores that the hypervisor withheld from this virtual machine."""
 
 
 class CpuMeter:
-    """Measures from its creation. Servers, and this process as the client, include children."""
+    """Measures the CPU time that is used after the meter's creation.
+
+    The client is this process. The times of servers and client include their child processes.
+    """
 
     def __init__(self, server_pids: Collection[int]) -> None:
         self._servers = set(server_pids)
@@ -87,7 +99,7 @@ class CpuMeter:
         self._began = time.monotonic()
 
     def read(self) -> CpuUse:
-        """The use so far."""
+        """Return the CPU time that was used since the meter was created."""
         seconds, grown = time.monotonic() - self._began, growth(self._before, self._sample())
         used: defaultdict[str, list[float]] = defaultdict(list)
         for (kind, _), cpu_s in grown.items():
@@ -132,12 +144,15 @@ class CpuMeter:
 
 
 def stolen_without_io_percent() -> float:
-    """The share of all cores that the host withholds from a load that only computes."""
+    """Keep all cores busy briefly, and return the percentage that the hypervisor withheld.
+
+    This load does no I/O, so the result leaves out the hypervisor's work for the servers' disks.
+    """
     meter, until, data = CpuMeter(()), time.monotonic() + PROBE_S, bytes(1 << 20)
 
     def compute() -> None:
         while time.monotonic() < until:
-            hashlib.sha256(data)  # releases the GIL
+            hashlib.sha256(data)  # runs without the GIL
 
     with ThreadPoolExecutor(CORES) as pool:
         for _ in range(CORES):

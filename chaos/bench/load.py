@@ -2,8 +2,8 @@
 
 A login is what a phone does after a restore: attempt, KE2, proof, wrapped key, with a new token and
 real OPAQUE messages and signatures. It leaves out Argon2id (`hazmat_identity_ksf`), which costs the
-phone, not the vault. Each client uses its own accounts, and the nodes, in turn. Failed logins are
-counted and not retried.
+phone, not the vault. Each client cycles through its own accounts and through the nodes. Failed
+logins are counted and not retried.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class BenchError(Exception):
 
 @dataclass(frozen=True)
 class Load:
-    """The size of one run."""
+    """The number of clients and client processes of one run, and its duration."""
 
     clients: int = 64
     seconds: float = 10.0
@@ -58,33 +58,42 @@ class Load:
 
     @property
     def warm_up_s(self) -> float:
-        """Duration of the load before the run."""
+        """How long the clients warm up before the measurement begins."""
         return min(2.0, self.seconds / 5)
 
 
 @dataclass
 class Accounts:
-    """The accounts `prefix`0, `prefix`1 and so on, with `PASSWORD` and `KEY`."""
+    """The benchmark's accounts, whose names are `prefix` followed by a number.
+
+    All of them have the password `PASSWORD` and the backup key `KEY`.
+    """
 
     count: int
     prefix: str = field(default_factory=lambda: f"bench-{secrets.token_urlsafe(6)}-")
-    turn: int = 0
-    """Where the next run continues, so that it does not find the last run's records in caches."""
+    login_number: int = 0
+    """The login number at which the next run continues.
 
-    def of_client(self, client: int, clients: int, turn: int) -> str:
-        """The account that a client uses in its nth turn; no other client uses it."""
+    So that run begins with other accounts, and does not find the last run's records in caches.
+    """
+
+    def of_client(self, client: int, clients: int, login_number: int) -> str:
+        """Return the account for a client's login with this number. No other client uses it."""
         own = range(client, self.count, clients)
-        return f"{self.prefix}{own[turn % len(own)]}"
+        return f"{self.prefix}{own[login_number % len(own)]}"
 
 
 @dataclass
 class Tally:
-    """The results of clients."""
+    """The latencies, successes and failures that the load's clients have counted."""
 
     latencies_s: list[float] = field(default_factory=list)
-    """Of the calls that succeeded in time."""
+    """The duration of each call that succeeded before the end of the run."""
     completed: int = 0
-    """Also counts those that were under way at the end, since their costs are measured too."""
+    """The number of successful calls.
+
+    It includes those that were still running at the end, because their costs are measured too.
+    """
     failures: Counter[str] = field(default_factory=Counter)
 
 
@@ -108,7 +117,7 @@ async def repeat(clients: Sequence[Callable[[], Awaitable[object]]], seconds: fl
 
 
 class Phones:
-    """Makes phones, each with a token that no node has seen."""
+    """Creates simulated phones, each with a new token that no node can have cached."""
 
     def __init__(self, connection_file: Path) -> None:
         self._file = connection.load(connection_file)
@@ -118,12 +127,15 @@ class Phones:
         # Parsing the key for each token would cost more than signing.
         self._key = jwt.PyJWK(private_jwk(self._file._private_key, self._header["alg"]))  # noqa: SLF001
 
-    def url(self, turn: int) -> str:
-        """The node whose turn it is."""
-        return self._file.endpoints[turn % len(self._file.endpoints)].url
+    def url(self, login_number: int) -> str:
+        """Return the URL of the node for this login. Consecutive numbers get different nodes."""
+        return self._file.endpoints[login_number % len(self._file.endpoints)].url
 
     async def connect(self, clients: int) -> None:
-        """Open a connection to each node for each client: all may wait for the same node."""
+        """Open as many connections to each node as there are clients.
+
+        So many are needed because all clients may wait for the same node at once.
+        """
         urls = [each.url for each in self._file.endpoints] * clients
         calls = (self.session.request("GET", url, "/v1/vault", "-", b"") for url in urls)
         await asyncio.gather(*calls, return_exceptions=True)  # the logins report a failed node
@@ -171,11 +183,11 @@ def warm_clients(
         for pipe in pipes:
             pipe.send(None)
         total = Tally()
-        for tally, turn in _receive(pipes):
+        for tally, login_number in _receive(pipes):
             total.latencies_s += tally.latencies_s
             total.completed += tally.completed
             total.failures += tally.failures
-            accounts.turn = max(accounts.turn, turn)
+            accounts.login_number = max(accounts.login_number, login_number)
         return total
 
     with spawn_context() as context, contextlib.ExitStack() as stack:
@@ -206,19 +218,21 @@ def _client_process(
     SSLProtocol.max_size = TLS_BUFFER_BYTES
     raise_file_limit()  # each client has a connection to each node
     phones = Phones(connection_file)
-    turns = dict.fromkeys(range(number, load.clients, load.processes), accounts.turn)
+    login_numbers = dict.fromkeys(
+        range(number, load.clients, load.processes), accounts.login_number
+    )
 
     async def log_in(client: int) -> None:
-        turn = turns[client] = turns[client] + 1
-        phone = phones.new(accounts.of_client(client, load.clients, turn))
-        await phone.log_in(phones.url(client + turn))
+        login_number = login_numbers[client] = login_numbers[client] + 1
+        phone = phones.new(accounts.of_client(client, load.clients, login_number))
+        await phone.log_in(phones.url(client + login_number))
 
-    clients = [partial(log_in, client) for client in turns]
+    clients = [partial(log_in, client) for client in login_numbers]
     with asyncio.Runner() as runner, contextlib.suppress(EOFError, BrokenPipeError):
         runner.run(phones.connect(len(clients)))
         runner.run(repeat(clients, load.warm_up_s))
         gc.freeze()
         pipe.send(None)
         pipe.recv()
-        pipe.send((runner.run(repeat(clients, load.seconds)), max(turns.values())))
+        pipe.send((runner.run(repeat(clients, load.seconds)), max(login_numbers.values())))
         pipe.recv()  # stay until the parent has read this process's CPU time

@@ -1,4 +1,7 @@
-"""Measures a running vault: idle, with registrations and with logins. Every function blocks."""
+"""Measures a running vault while it is idle, during registrations, and during logins.
+
+Every function blocks.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +67,7 @@ def measure_idle(connection_file: Path, seconds: float) -> float | None:
 
 
 def measure_registrations(connection_file: Path, accounts: Accounts) -> Registrations:
-    """Register the accounts."""
+    """Register the accounts, and measure the rate and the cost of the registrations."""
     _, usage = observe(connection_file, lambda: asyncio.run(register(connection_file, accounts)))
     return Registrations(
         per_second=ratio(accounts.count, usage.cpu.seconds),
@@ -77,14 +80,17 @@ def measure_registrations(connection_file: Path, accounts: Accounts) -> Registra
 def measure_logins(
     connection_file: Path, load: Load, accounts: Accounts, idle_percent: float | None = None
 ) -> Run:
-    """Make one run."""
+    """Let the clients warm up, and then measure one run of logins."""
     with warm_clients(connection_file, accounts, load) as run:
         tally, usage = observe(connection_file, run)
     return run_of(load, tally, usage, idle_percent)
 
 
 def observe(connection_file: Path, work: Callable[[], T]) -> tuple[T, Usage]:
-    """Measure some work. Scrapes cost the nodes CPU time, so they are outside its interval."""
+    """Call `work`, and return its result with the CPU time and metrics that it caused.
+
+    Reading the metrics costs the nodes CPU time, so that happens outside the measured period.
+    """
     nodes = Nodes(connection_file)
     before = nodes.metrics()
     meter = CpuMeter(nodes.pids)

@@ -52,7 +52,10 @@ class Nodes:
         self.pids = [node.pid for node in listed.nodes if node.pid is not None]
 
     def pgo(self) -> bool | None:
-        """See `has_pgo`; None unless the nodes run on this interpreter."""
+        """Whether the nodes' Python was built with profile-guided optimisation.
+
+        It is None unless the nodes use the same interpreter as this process.
+        """
         with contextlib.suppress(OSError, IndexError):
             program = Path(f"/proc/{self.pids[0]}/cmdline").read_bytes().partition(b"\0")[0]
             if Path(os.fsdecode(program)).samefile(sys.executable):
@@ -60,9 +63,10 @@ class Nodes:
         return None
 
     def metrics(self) -> dict[str, float]:
-        """Each metric summed over nodes and labels, and the number of `nodes` and `shards`.
+        """Return each metric, summed over all nodes and labels.
 
-        Empty unless every node answers.
+        The keys `nodes` and `shards` give their numbers. The result is empty unless every node
+        answers.
         """
         if None in self._ops_urls:
             return {}

@@ -1,4 +1,7 @@
-"""The figures of `quorumvault bench`; its help explains them. None: not measurable."""
+"""The figures that `quorumvault bench` reports, and that its help text explains.
+
+A figure is None if it could not be measured.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ RANGED: Final = ("logins_per_second", "p50_ms", "p99_ms", "node_cpu_ms_per_login
 
 
 def ratio(amount: float | None, base: float | None, scale: float = 1) -> float | None:
-    """`scale` times `amount` over `base`, rounded."""
+    """Return `scale * amount / base`, rounded; None if a value is missing or `base` is 0."""
     return None if amount is None or not base else round(scale * amount / base, 2)
 
 
@@ -43,21 +46,21 @@ class Usage:
     after: dict[str, float]
 
     def grown(self, metric: str) -> float | None:
-        """The growth of a counter on all nodes together."""
+        """Return how much a counter metric has grown, summed over all nodes."""
         return growth(self.before, self.after).get(metric) if self.before else None
 
     def work(self, calls: int) -> dict[str, float | None]:
-        """The work of all nodes together for one call."""
+        """Return how much each counter in `WORK` has grown per call, summed over all nodes."""
         return {name: ratio(self.grown(metric), calls) for name, metric in WORK.items()}
 
     def working_s(self, idle_percent: float | None) -> float | None:
-        """The nodes' CPU time, less what they would have used without the work."""
+        """Return the nodes' CPU time, minus what idle nodes would have used in that period."""
         if self.cpu.servers_s is None or idle_percent is None:
             return None
         return self.cpu.servers_s - idle_percent / 100 * self.cpu.seconds
 
     def ceiling(self, calls: int) -> float | None:
-        """Calls per second at which the busiest main thread would fill a core."""
+        """Return the calls per second at which the busiest main thread would use a whole core."""
         return ratio(calls, max(self.cpu.threads_s.get("main", [0])))
 
 
@@ -71,7 +74,7 @@ class Registrations(Struct, frozen=True):
 
 
 class Run(Struct, frozen=True):
-    """The results of one run."""
+    """The rate, latencies, failures and CPU cost of one measured period of logins."""
 
     clients: int
     processes: int
@@ -107,7 +110,7 @@ class Range(Struct, frozen=True):
 
     @classmethod
     def of(cls, values: Sequence[float | None]) -> Range | None:
-        """None if a run lacks the figure."""
+        """Return the median, minimum and maximum of the values; None if any of them is None."""
         known = [value for value in values if value is not None]
         if not known or len(known) < len(values):
             return None
@@ -115,7 +118,11 @@ class Range(Struct, frozen=True):
 
 
 class BenchReport(Run, frozen=True):
-    """The run with the median rate, but the failures and disturbances of all runs."""
+    """The result of a benchmark with several runs.
+
+    It has the figures of the run with the median rate, and the failures and disturbances of all
+    runs.
+    """
 
     valid: bool
     runs: int
@@ -128,7 +135,7 @@ class BenchReport(Run, frozen=True):
 
 
 def objections(tally: Tally, cpu: CpuUse) -> list[str]:
-    """Why the figures of the run that just ended must not be used."""
+    """Return the reasons why the last run's figures are invalid; empty if they are valid."""
     stolen = cpu.stolen_percent
     if stolen > MAX_OTHER_CPU_PERCENT:
         # A host may count its work for the servers' disks as stolen time. That is part of the load.
@@ -183,7 +190,7 @@ def run_of(load: Load, tally: Tally, usage: Usage, idle_percent: float | None) -
 def report_of(
     runs: Sequence[Run], accounts: int, registrations: Registrations | None, *, pgo: bool | None
 ) -> BenchReport:
-    """Combine runs."""
+    """Build the benchmark's report from the run with the median rate and the ranges of all runs."""
     median = sorted(runs, key=lambda run: run.logins_per_second)[(len(runs) - 1) // 2]
     reasons = [f"run {n}: {why}" for n, run in enumerate(runs, 1) for why in run.invalid_because]
     combined = structs.replace(

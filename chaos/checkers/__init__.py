@@ -35,6 +35,8 @@ def judge(
     final: FinalState,
     limit: int,
     restored: Mapping[str, ModelState] | None = None,
+    *,
+    finalized: bool = False,
 ) -> list[Violation]:
     """Check a whole run against I1 to I8 and I12; returns the violations.
 
@@ -44,18 +46,19 @@ def judge(
         final: the reads after healing, which may also be in the history, and state hashes.
         limit: the cluster's limit of guesses.
         restored: the first state of each account, if the history begins with a restore.
+        finalized: whether every node is known to have level 6. If not, any deletion may be final.
     """
     operations, found = pair(history)
     known = set(map(id, history))
-    late = [each for each in final.reads if id(each) not in known and each not in history]
+    extra = [each for each in final.reads if id(each) not in known and each not in history]
     # All final reads have the same time, after everything else.
     begin, end = len(history), len(history) + 1
-    operations += [Operation(each, each, begin, end, end) for each in late if each.phase == "ok"]
+    operations += [Operation(each, each, begin, end, end) for each in extra if each.phase == "ok"]
     # The attempts that a restored record lists count as sent before the history began.
     listed = [
         Operation(Event(0, 0, 0, "attempt", "invoke", account, attempt_id=name), None, -1, NEVER)
         for account, state in (restored or {}).items()
-        for name in sorted(state.attempts)
+        for name in sorted((state.hidden or state).attempts)
     ]
     return [
         *found,
@@ -63,6 +66,6 @@ def judge(
         *one_charge.check(listed + operations, testimony, limit),
         *sticky_lock.check(listed + operations, testimony),
         *durable.check(operations, final, limit),
-        *linearizable.check(operations, limit, restored or {}),
+        *linearizable.check(operations, limit, restored or {}, finalized=finalized),
         *equal_state.check(final.states),
     ]

@@ -1,19 +1,21 @@
-"""I1, I2 and I6: could more attempts be evaluated than the rules allow?
+"""Checks that no more attempts were evaluated than the rules allow (I1, I2, I6).
 
-The limit holds for each registration and era. A registration gets a further era only by a proof
-that a client made. Each seat keeps the same limit by its own ledger.
+The limit holds for each registration and era. A registration gets a further era only through a
+client's proof or through an undo. The era that an undo begins shares its limit with the era before
+the deletion. Each seat also enforces the same limit with its own ledger.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from chaos.checkers.findings import Violation, short
 from quorumvault_engines.encoding import b64u_decode
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from chaos.checkers.operations import Operation
     from chaos.witness import Testimony
@@ -22,7 +24,7 @@ THRESHOLD = 3
 
 
 def hexed(name: str) -> str:
-    """Convert an id from the form in the API to that in the witness file."""
+    """Convert an id from base64url, as in the API, to hex, as in the nodes' logs of shares."""
     return b64u_decode(name, 32).hex()
 
 
@@ -32,7 +34,7 @@ def check(operations: Sequence[Operation], testimony: Testimony, limit: int) -> 
         *_evaluated(testimony, limit),
         *ledgers(testimony, limit),
         *_unasked(operations, testimony),
-        *_unproven(operations, testimony),
+        *_unproven(operations, testimony, limit),
     ]
 
 
@@ -82,26 +84,35 @@ def _unasked(operations: Sequence[Operation], testimony: Testimony) -> list[Viol
     ]
 
 
-def _unproven(operations: Sequence[Operation], testimony: Testimony) -> list[Violation]:
-    """Find eras after the first that began without a proof."""
+def _unproven(
+    operations: Sequence[Operation], testimony: Testimony, limit: int
+) -> Iterator[Violation]:
+    """Find eras that began without a proof, and undos that allowed extra guesses.
+
+    The first era of a registration needs no proof.
+    """
     proofs: set[tuple[str, int]] = set()
     for each in operations:
         call = each.call
         if call.op == "prove" and not call.forged and call.registration_id:
             if call.era is None:
-                return []  # The history does not say which era was proven.
+                return  # The history does not say which era was proven.
             proofs.add((hexed(call.registration_id), call.era))
     opened: dict[str, set[int]] = defaultdict(set)
     for attempt in testimony.given:
         opened[attempt.registration_id].add(attempt.era)
-    return [
-        Violation(
-            "budget",
-            "I6",
-            f"shares were given in eras {sorted(eras)} of registration {short(registration)}, but"
-            f" nobody made a proof in era {era - 1}",
-        )
-        for registration, eras in sorted(opened.items())
-        for era in sorted(eras)[1:]
-        if (registration, era - 1) not in proofs
-    ]
+    undos = {(hexed(x.registration_id), x.call.era) for x in operations if x.op == "undo"}
+    evaluated = testimony.evaluated(THRESHOLD)
+    for registration, eras in sorted(opened.items()):
+        name = f"registration {short(registration)}"
+        made = set(evaluated.get((registration, min(eras)), ()))
+        for before, era in pairwise(sorted(eras)):
+            is_undone = (registration, era - 1) in undos
+            if not is_undone and (registration, era - 1) not in proofs:
+                said = f"shares were given in eras {sorted(eras)} of {name}"
+                yield Violation("budget", "I6", f"{said}, but nobody made a proof in era {era - 1}")
+            is_kept = is_undone and all((registration, x) not in proofs for x in range(before, era))
+            made = (made if is_kept else set()) | evaluated.get((registration, era), set())
+            if is_kept and len(made) > limit:
+                said = f"{len(made)} attempts of {name} were evaluated around an undo"
+                yield Violation("budget", "I1", f"{said} in era {era - 1}; the limit is {limit}")

@@ -2,7 +2,7 @@
 
 Versions, indexes and eras never fall below an acknowledged value. An acknowledged charge counts
 until its era ends. Two answers with the same version say the same about the record. A proof
-releases the key that was registered. The final reads (one per node and account) all agree.
+returns the key that was registered. The final reads (one per node and account) all agree.
 """
 
 from __future__ import annotations
@@ -37,7 +37,10 @@ def _finding(sentence: str) -> Violation:
 
 @dataclass
 class _Floor:
-    """The acknowledged data of one account, with the operation that reported it."""
+    """What the vault has acknowledged about one account, and must therefore never lose.
+
+    Each value is stored with the operation whose answer reported it.
+    """
 
     version: tuple[int, Operation] | None = None
     era: tuple[int, Operation] | None = None
@@ -139,7 +142,7 @@ def _said(each: Operation) -> list[tuple[str, object]]:
 
 
 def _keys(account: str, made: Sequence[Operation]) -> list[Violation]:
-    """Find proofs that released another key than the registration uploaded."""
+    """Find proofs that returned a different key than the one that was registered."""
     put = {
         each.registration_id: each for each in made if each.op == "register" and each.call.wrapped
     }
@@ -159,7 +162,10 @@ def _keys(account: str, made: Sequence[Operation]) -> list[Violation]:
 
 
 def _indexes(operations: Sequence[Operation]) -> list[Violation]:
-    """Find answers with an older log index than an answer that arrived before their request."""
+    """Find answers whose log index is lower than that of an earlier answer.
+
+    An answer counts as earlier if it arrived before the other's request was sent.
+    """
     found: list[Violation] = []
     highest: dict[int, tuple[int, Operation]] = {}
     waiting = sorted((one for one in operations if one.receipt), key=lambda one: one.end)
@@ -193,7 +199,7 @@ def _final(final: FinalState) -> list[Violation]:
         accounts.setdefault(read.account, {})[read.node] = read
     for account, reads in sorted(accounts.items()):
         words = {node: _standing(read) for node, read in sorted(reads.items())}
-        if len(set(words.values())) > 1 and not _locked_meanwhile(list(reads.values())):
+        if len(set(words.values())) > 1 and not _ended_meanwhile(list(reads.values())):
             each = "; ".join(f"node {node}: {word}" for node, word in words.items())
             found.append(_finding(f"account {account}: final reads differ: {each}"))
         missing = sorted(final.nodes - set(words))
@@ -214,16 +220,13 @@ def _standing(read: Event) -> str:
     )
 
 
-def _locked_meanwhile(reads: list[Event]) -> bool:
-    """Between two final reads a full list may become locked; nothing else may change."""
-    full = [read for read in reads if read.state == "exhausted"]
-    locked = [read for read in reads if read.state == "locked"]
-    alike = len({*map(_standing, full)}) == len({*map(_standing, locked)}) == 1
-    if not alike or len(full) + len(locked) != len(reads):
-        return False
-    before, after = full[0], locked[0]
+def _ended_meanwhile(reads: list[Event]) -> bool:
+    """Whether the final reads differ only by one lock or purge that happened between them."""
+    before, after = min(reads, key=_version), max(reads, key=_version)
     return (
-        before.era is not None
+        {*map(_standing, reads)} == {_standing(before), _standing(after)}
+        and (before.state, after.state) in {("exhausted", "locked"), ("none", "none")}
+        and before.era is not None
         and (after.era, _version(after)) == (before.era + 1, _version(before) + 1)
         and after.pending == before.pending
     )

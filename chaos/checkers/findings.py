@@ -13,7 +13,7 @@ class Violation(Struct, frozen=True):
     check: str
     """The module of the check."""
     rule: str
-    """Its number in rules.md."""
+    """The number of the broken rule in docs/spec/rules.md, such as "I4"."""
     sentence: str
     is_undecided: bool = False
     """The check gave up, so the rule may hold after all."""

@@ -14,12 +14,14 @@ porcupine does. Each operation becomes steps with the span of history in which t
 If no order is found, the search is repeated with rare cases: commands that are applied twice, then
 attempts that are charged in two eras (see `Search`).
 
-A full list may become locked at any time, because no operation ends the grace. Three things keep
-the search small. A step that must happen and changes nothing is taken at once, unless this excludes
-its own earlier effect. A state is discarded if its version is higher than that of a step that must
-still happen, or if its era cannot reach the era that such a step reports (`Due`). Attempts with
-unknown outcome are interchangeable if they have the same id, or ids that appear nowhere else; the
-earliest is taken first.
+At any time, a full list may become locked and a hidden key may be purged, because no operation asks
+for that.
+
+Three things keep the search small. A step that must happen and changes nothing is taken at once,
+unless this excludes its own earlier effect. A state is discarded if its version is higher than that
+of a step that must still happen, or if its era cannot reach the era that such a step reports
+(`Due`). Attempts with unknown outcome are interchangeable if they have the same id, or ids that
+appear nowhere else; the earliest is taken first.
 
 A record that cannot be decided within the limit counts as a violation.
 """
@@ -44,50 +46,69 @@ if TYPE_CHECKING:
     from chaos.checkers.operations import Operation
 
 MAX_CONFIGURATIONS: Final = 1_000_000
-"""Limit of the search for one record, which takes less than a minute. Hundreds of operations
-usually need thousands of configurations; with many unanswered requests up to half a million
+"""The most configurations that the search visits for one record, which takes less than a minute.
+
+A configuration is a set of finished steps and the resulting state. Hundreds of operations usually
+need thousands of configurations. If many requests have no answer, they can need half a million
 (simulator seed 1100207).
 """
 MAX_STEPS: Final = 4
-"""The most steps of one operation: an attempt that is charged in two eras, and then superseded."""
+"""The most steps that one operation can have.
+
+An attempt needs this many if it is charged in two eras, and then refused as superseded.
+"""
 UNFENCED: Final = {"register", "activate", "delete"}
 
 
 class Rare(Flag):
-    """Rare cases that a search may allow; they add configurations, so they are tried last."""
+    """The rare events that the search for an order of operations may assume.
+
+    One is that a command is applied twice, and the other is that an attempt is charged in two eras.
+    They make the search larger, so they are allowed only after a search without them has failed.
+    """
 
     NOTHING = 0
-    LATE_COPIES = auto()
+    DELAYED_COPIES = auto()
     CROSSINGS = auto()
 
 
-RARE: Final = (Rare.NOTHING, Rare.LATE_COPIES, Rare.LATE_COPIES | Rare.CROSSINGS)
+RARE: Final = (Rare.NOTHING, Rare.DELAYED_COPIES, Rare.DELAYED_COPIES | Rare.CROSSINGS)
 
 
 @dataclass(frozen=True)
 class Due:
-    """An era from an answer, and the version by which the record must have reached it.
+    """An era that an answer reported, and the version by which the record must be in that era.
 
-    Everything that empties the list raises the era, and each listed attempt adds a version. So with
-    n attempts listed, the era began at least n versions earlier.
+    Each counted attempt raises the version by one, and the list of attempts is emptied only when
+    the era rises. So if n attempts are listed, the era began at least n versions earlier, unless an
+    undo began it.
     """
 
     era: int
     version: int
 
     def can_be_met(self, state: ModelState) -> bool:
-        """Each version raises the era by at most one; after that the era must stay."""
+        """Whether a record in this state can still be in the required era by that version.
+
+        Each new version raises the era by at most one, and the era never falls.
+        """
         missing = self.era - state.era
         return 0 <= missing <= max(0, self.version - state.version)
 
 
 @dataclass(frozen=True)
 class Step:
-    """A change of the record that must or may happen."""
+    """A change that an operation makes to a record, or a state of the record that it reports.
+
+    The checker searches for an order of steps that explains every answer. That order must include
+    each `required` step. The other steps may not have happened, so it can leave them out.
+    """
 
     bits: int
-    """The bit of this step (the lowest one), and the bit of the earlier effect that cannot happen
-    after it.
+    """A bit mask of the steps that count as done after this one.
+
+    The lowest bit is this step's own. A second bit stands for the operation's earlier effect, which
+    cannot happen after this step.
     """
     silent: int
     follows: int
@@ -101,8 +122,10 @@ class Step:
     due: Due | None
     """Set if the answer has an era."""
     twins: str | None
-    """The id of an attempt with unknown outcome, which is interchangeable with others of the same
-    id; an empty string if the id appears nowhere else. None for any other step.
+    """A label that interchangeable steps share.
+
+    For an attempt with an unknown outcome, it is the attempt's id, or an empty string if that id
+    appears nowhere else. For any other step it is None.
     """
 
 
@@ -110,11 +133,13 @@ def check(
     operations: Sequence[Operation],
     limit: int,
     restored: Mapping[str, ModelState],
+    *,
+    finalized: bool = False,
 ) -> list[Violation]:
     """Find records whose answers cannot be explained by any order of the operations."""
     found: list[Violation] = []
     for account, made in by_account(operations).items():
-        model = Model(limit, restored.get(account))
+        model = Model(limit, restored.get(account), finalized=finalized)
         for rare in RARE:
             search = Search(model, made, rare)
             if search.explain():
@@ -130,16 +155,18 @@ def check(
 
 
 class Search:
-    """The search over one record's operations.
+    """Searches for an order of one record's operations that explains all their answers.
 
-    With `LATE_COPIES` some commands may be applied a second time. A proposer without an answer
-    sends again, so the log can have a command twice. The era stops all such copies except those
-    that concern a *pending* registration: a Register in its era, a Delete that found nothing, an
-    Activate that came before its Register. They can cause a conflict, but never cost a key or a
-    guess. A refused request has no such copy.
+    With `DELAYED_COPIES` some commands may be applied a second time. A node that gets no answer to
+    a proposal sends it again, so the log can have a command twice. A copy normally has no effect,
+    because the record's era has risen. The exceptions concern a *pending* registration: a Register
+    in its era, a Delete that found nothing, and an Activate that came before its Register. Such
+    copies can cause a conflict, but never cost a key or a guess. A refused request has no such
+    copy.
 
-    With `CROSSINGS` an attempt may also be charged in an earlier era: the node lost that outcome to
-    a snapshot, found that the era had ended, and proposed it again in the next one (simulator seed
+    With `CROSSINGS` an attempt may also be charged in an earlier era. This happens if a snapshot
+    replaces the log entry of the charge, so that the node does not learn its outcome. The node then
+    finds that the era has ended, and proposes the charge again in the next one (simulator seed
     1201434). This is allowed: I5 promises one charge within an era.
     """
 
@@ -148,13 +175,16 @@ class Search:
         self._steps = _Steps(model, made, crossings=Rare.CROSSINGS in rare).steps
         self._required = [each for each in self._steps if each.required]
         self._top = MAX_STEPS * len(made) - 1
-        """The bit of the first step; each further step has the next lower one."""
+        """The position of the first step's bit in the bit masks of steps.
+
+        Each further step has the next lower bit.
+        """
         self._must = sum(self._own(each) for each in self._required)
         self._may = sum(self._own(each) for each in self._steps if not each.required)
         self._least = [math.inf]
         """For each step: the lowest version in the answers of this step and all later ones."""
         self._due: list[Due | None] = [None]
-        """For each step: the era that must be reached first."""
+        """For each step, the most urgent `Due` of this step and all later ones."""
         for each in reversed(self._steps):
             least = each.version if each.required else math.inf
             self._least.append(min(least, self._least[-1]))
@@ -162,15 +192,16 @@ class Search:
         self._least.reverse()
         self._due.reverse()
         copied = {
-            (each.op, each.call.registration_id, each.call.era): each
+            (each.op, each.call.registration_id, each.call.era, each.call.final): each
             for each in reversed(made)  # Keep the first.
             if each.op in UNFENCED and not each.is_start and not each.failed
         }
-        self._copied = list(copied.values()) if Rare.LATE_COPIES in rare else []
+        self._copied = list(copied.values()) if Rare.DELAYED_COPIES in rare else []
         known = [each.version for each in self._required if each.version < math.inf]
         self._most = max(known, default=model.first.version) + len(self._copied)
         self._stuck: tuple[int, ModelState, list[Step]] = (-1, model.first, [])
-        """The largest number of answers explained so far, and the steps that failed there."""
+        """How far the search has come, for the error message: the largest number of answers that it
+        has explained, the state at that point, and the steps that did not fit there."""
         self.configurations = 0
         self.exhausted = False
 
@@ -199,10 +230,13 @@ class Search:
         return False
 
     def _possible(self, done: int, undone: int) -> tuple[list[Step], float, list[Due]]:
-        """The next steps, most urgent first; the highest version; the eras to reach.
+        """Return the possible next steps, and two limits for the record's state.
 
-        Only steps that begin before the first end of a step that must happen are possible. They are
-        close to the first step not yet done, so a long history is walked once.
+        The steps are sorted with the most urgent first. The limits are the highest version that the
+        record may have now, and the eras that it must still reach.
+
+        A step is possible only if it begins before any outstanding required step ends. Such steps
+        are close to the first step that is not done, so a long history is walked only once.
         """
         place = at = self._top - (undone.bit_length() - 1)
         end = ceiling = math.inf
@@ -234,7 +268,7 @@ class Search:
     def _after(
         self, done: int, state: ModelState, possible: Sequence[Step], ceiling: float
     ) -> Iterator[tuple[int, ModelState]]:
-        """All configurations after one more step."""
+        """Yield each (finished steps, state) that one more step can lead to."""
         after: list[tuple[int, ModelState]] = []
         for each in possible:
             result = None if each.follows & ~done else each.run(state)
@@ -248,14 +282,12 @@ class Search:
             elif each.required:
                 after.append((done | each.bits, result))
         yield from after
-        locked = self._model.expire(state)
-        if locked is not None and locked.version <= ceiling:
-            yield done, locked
+        yield from ((done, each) for each in self._model.unasked(state) if each.version <= ceiling)
         if state.version < min(ceiling, self._most):
             until = min(each.end for each in possible if each.required)
-            yield from self._late_copies(done, state, until)
+            yield from self._delayed_copies(done, state, until)
 
-    def _late_copies(
+    def _delayed_copies(
         self, done: int, state: ModelState, until: float
     ) -> Iterator[tuple[int, ModelState]]:
         for each in self._copied:
@@ -275,7 +307,7 @@ class Search:
 
 
 def _without_later_twins(steps: Sequence[Step]) -> list[Step]:
-    """Keep only the earliest of interchangeable steps."""
+    """Of each group of interchangeable steps, keep only the earliest."""
     kept: list[Step] = []
     met: set[str] = set()
     for each in steps:
@@ -303,6 +335,7 @@ class _Steps:
         self._model = model
         self._crossings = crossings
         self._named = Counter(each.attempt_id for each in made if each.attempt_id)
+        self._undone_in = {each.call.era for each in made if each.op == "undo"}
         self._bits = 1 << MAX_STEPS * len(made)
         self.steps: list[Step] = []
         for each in made:
@@ -320,7 +353,10 @@ class _Steps:
                 then(partial(self._model.unlisted, each), follows=last)
 
     def _effects_despite_error(self, each: Operation) -> int:
-        """Add what a request without a success did or may do; returns the bit of what it did."""
+        """Add the steps for the effects that a failed or unanswered request had, or may have.
+
+        Return the bit of the step that certainly happened, or 0.
+        """
         if each.op != "attempt":
             if each.unknown and each.op != "observe" and not each.is_start:
                 self._add(each, self._effect(each), required=False)
@@ -338,7 +374,11 @@ class _Steps:
         return 0
 
     def _success(self, each: Operation) -> None:
-        """The steps for a success, and for the earlier effect that it may hide."""
+        """Add the steps of a successful operation.
+
+        An optional earlier step is added if the command may have taken effect before, without the
+        node learning its outcome.
+        """
         run = partial(self._model.answered, each)
         newly = each.op == "attempt" and each.answer is not None and each.answer.replayed is False
         silent = 0
@@ -372,13 +412,17 @@ class _Steps:
         return self._bits
 
     def _due(self, each: Operation) -> Due | None:
-        """The `Due` of an answer that reports version and era of the same moment."""
+        """Return the era that an answer requires, with the version by which it must begin.
+
+        Return None unless the answer reports the version and the era of the same moment.
+        """
         if each.receipt is None or each.answer is None or each.answer.era is None:
             return None
         if not each.ok or each.op not in ("attempt", "observe"):
             return None
         listed = 0
-        if each.remaining is not None and each.answer.state in ("", "active", "exhausted"):
+        has_list = each.answer.state in ("", "active", "exhausted")
+        if each.remaining is not None and has_list and each.answer.era - 1 not in self._undone_in:
             listed = self._model.limit - each.remaining
         return Due(each.answer.era, each.receipt.version - listed)
 

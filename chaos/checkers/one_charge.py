@@ -1,4 +1,4 @@
-"""I5 and I12: an attempt is charged once, and `charged: no` is true.
+"""Checks that an attempt is charged once, and that `charged: no` is true (I5, I12).
 
 Within an era at most one request charges an attempt, however often it is sent. All its evaluations
 give the same element. If every request for an attempt was answered `charged: no`, no node may have

@@ -137,10 +137,11 @@ def pair(history: Sequence[Event]) -> tuple[list[Operation], list[Violation]]:
 
 
 def _parts(each: Operation) -> list[Operation]:
-    """A put that includes the activation is two operations, because its commands are not atomic.
+    """Split a PUT that includes the activation into a registration and an activation.
 
-    After a refusal or `pending`, it has not activated anything and never will. After `active`,
-    another request may have stored the registration.
+    The two commands are not atomic. If the answer is a refusal or `pending`, the PUT has not
+    activated anything and never will, so it is not split. If the answer is `active`, another
+    request may have stored the registration.
     """
     answer = each.answer
     if not each.call.activates or each.failed or (answer and answer.state == "pending"):

@@ -1,4 +1,4 @@
-"""I14: while a fault lasts that the vault must tolerate, it costs users time and nothing else.
+"""Checks that a fault which the vault must tolerate only delays users' calls (I14).
 
 The other checkers judge single requests, and a vault that answers nothing passes all of them. This
 one judges whole calls, each with the right password and the time limit of a real client.
@@ -18,8 +18,11 @@ if TYPE_CHECKING:
 TIME_LIMIT_MS: Final = 30_000
 """The default time limit of a call in the SDKs."""
 COSTLY_FAILURES: Final = 0.05
-"""Under overload, this part of the failed calls may cost a guess. A node charges an attempt that
-it expects to answer, but it can be wrong, or die."""
+"""The fraction of the failed calls that may cost a guess under overload.
+
+A node charges an attempt only if it expects to answer it in time, but it can misjudge that, or
+crash.
+"""
 
 
 class Demand(Struct, frozen=True):
@@ -27,13 +30,19 @@ class Demand(Struct, frozen=True):
 
     per_second: float = 0.0
     least_per_second: float | None = None
-    """Under overload, the rate that the vault must complete. If None, no call may fail."""
+    """The calls per second that the vault must complete under overload.
+
+    If it is None, the run is no overload, and no call may fail.
+    """
     last_guesses: int = 0
-    """Further users, who have one guess left and keep trying. All of them must get their keys."""
+    """The number of additional users who have only one guess left, and who repeat their call.
+
+    All of them must get their keys.
+    """
 
 
 LIGHT: Final = Demand(per_second=0.3)
-"""So few calls that even slow parts keep up with them."""
+"""A rate of calls so low that even a vault with slow disks, HSMs or links keeps up with it."""
 
 
 class Call(Struct, frozen=True):

@@ -57,9 +57,10 @@ def _answered(account: str, made: Sequence[Operation]) -> list[Violation]:
 
 
 def _shared(account: str, made: Sequence[Operation], testimony: Testimony) -> list[Violation]:
-    """Find shares for attempts that were first sent after the last guess.
+    """Find shares for attempts that were first sent after the account had used its last guess.
 
-    Shares have no time, but such an attempt must not get any.
+    The nodes do not record when they gave a share, so the check uses the time at which the client
+    first sent the attempt.
     """
     first_sent = _first_sent(made)
     names = {hexed(name): name for name in first_sent}
@@ -115,9 +116,9 @@ def _locked(each: Operation) -> bool:
 
 
 def _opened(made: Sequence[Operation], keys: set[str], *, since: Operation) -> float:
-    """The first position after `since` at which an operation of these kinds can have taken effect.
+    """Return the earliest position after `since` at which the account may have been reopened.
 
-    A proof of another era has no effect.
+    `keys` names the kinds of operations that reopen it. A proof for another era does not.
     """
     return min(
         (

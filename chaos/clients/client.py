@@ -79,10 +79,10 @@ class Nodes(Protocol):
 
 @dataclass
 class _Copies:
-    """A middleware that counts the copies of one request, and lets only a read have a second one.
+    """A middleware that counts how often a request is sent, and lets only a read be resent.
 
-    aiohttp sends another copy after a redirect, and for most methods if the connection breaks. It
-    reports only what became of the last copy, but the checkers must know of every copy that can
+    aiohttp resends a request after a redirect, and for most methods also if the connection breaks.
+    It reports only the result of the last try, but the checkers must know of every try that can
     change the record.
     """
 
@@ -100,7 +100,7 @@ class _Copies:
 
 @dataclass
 class Endpoints:
-    """A test vault as in its connection file, with HTTP connections."""
+    """Sends requests to the nodes of a test vault, with tokens that it issues itself."""
 
     name: str
     cluster_id: UUID
@@ -111,11 +111,15 @@ class Endpoints:
     key: str
     session: aiohttp.ClientSession
     token_age_s: int = 0
-    """Seconds since a token was issued; it remains valid for as long again."""
+    """How many seconds ago each token claims to have been issued.
+
+    The same number of seconds is added to its remaining lifetime.
+    """
     token_s: int = TOKEN_S
-    """The lifetime of a token, in addition to that."""
+    """The seconds for which a new token stays valid, in addition to `token_age_s`."""
+    scope: str = "vault:restore vault:manage"
     down_at: float = 0.0
-    """When too few nodes for a quorum were last seen running, in monotonic seconds."""
+    """The last time at which too few nodes were running for a quorum, in monotonic seconds."""
     context: ssl.SSLContext | None = None
     _tokens: dict[str, tuple[str, float]] = field(init=False, default_factory=dict)
 
@@ -156,7 +160,10 @@ class Endpoints:
         await self.session.close()
 
     def overdue(self, began: float, limit_s: float = PATIENCE_S) -> bool:
-        """Whether an operation has had its time, which starts again while most nodes are down."""
+        """Whether an operation has exceeded its time limit.
+
+        The time counts from `began`, or from the last moment at which most nodes were down.
+        """
         return time.monotonic() - max(began, self.down_at) > limit_s
 
     async def request(
@@ -188,7 +195,7 @@ class Endpoints:
             "aud": self.name,
             "iat": now - self.token_age_s,
             "exp": now + self.token_s + self.token_age_s,
-            "scope": "vault:restore vault:manage",
+            "scope": self.scope,
             "device": "primary",
         }
         return jwt.encode(claims, jwt.PyJWK(private_jwk(self.key, self.alg)), algorithm=self.alg)
@@ -204,12 +211,19 @@ class Guess:
     attempt_id: str
 
     def opens(self, answer: Mapping[str, Any]) -> bytes | None:
-        """The export key if KE2 opens under the password, else None."""
+        """Finish the OPAQUE login with the vault's answer, and return the export key.
+
+        The result is None if the answer does not fit the typed password.
+        """
         ke2 = b64u_decode(answer["ke2"])
         try:
             return opaque_login_finish(self.state, self.password, ke2, hazmat_identity_ksf=True)[0]
         except OpaqueOpenError:
             return None
+
+
+class _PurgedError(Exception):
+    """A purge has ended the era in which a registration was started."""
 
 
 @dataclass
@@ -223,6 +237,8 @@ class Client:
     account: str
     expect: Expectation = field(init=False)
     record_id: bytes = b""
+    awaits_purge: bool = field(init=False, default=False)
+    """Whether the account may have a hidden key, whose purge raises the era at any time."""
 
     def __post_init__(self) -> None:
         self.expect = Expectation(self.account, self.vault.limit)
@@ -277,6 +293,8 @@ class Client:
 
     async def _may_go_on(self, op: Op, reply: Reply, began: float) -> None:
         """Wait before the next try; raise an error if there must be none."""
+        if (op, reply.code) == ("register", "stale") and self.awaits_purge:
+            raise _PurgedError
         if not reply.retryable:
             what = f"{op} at node {reply.node}: {reply.status} {dict(reply.body)}"
             self.expect.refused(what)
@@ -313,7 +331,15 @@ class Client:
         facts = {"registration_id": named, "era": era, "wrapped": wrapped_name(wrapped)}
         message = identifiers.activation_message(self.vault.cluster_id, registration)
         signature = {"signature": b64u_encode(ed25519_sign(seed, message))}
-        await self._store(path, upload, signature, facts)
+        try:
+            await self._store(path, upload, signature, facts)
+        except _PurgedError:
+            self.awaits_purge = False
+            await self.register(password, key_bytes=key_bytes)
+            return
+        if self.awaits_purge:  # A purge between the upload and the activation takes one era.
+            self.awaits_purge = False
+            era += (await self.look(None)).body["era"] == era + 2
         self.expect.activated(named, era, password, backup_key)
 
     async def _store(
@@ -331,9 +357,10 @@ class Client:
         return Guess(password, state, ke1, name)
 
     async def attempt(self, node: int, guess: Guess, *, alone: bool = True) -> Reply:
-        """Send an attempt once.
+        """Send an attempt to one node, without a retry.
 
-        `alone`: no other request for this account is open, so the reported counts are exact.
+        `alone` says that no other request for this account is open. Only then is the reported count
+        of guesses exact, and checked.
         """
         reply = await self.send(
             node,
@@ -400,12 +427,12 @@ class Client:
         return path, proof, facts
 
     def take(self, answer: Mapping[str, Any], export_key: bytes, reply: Reply) -> None:
-        """Open the released key and compare it with the registered one."""
-        if answer["era"] == self.expect.attempts.era:  # a late proof resets nothing
+        """Decrypt the key that the vault returned, and compare it with the registered one."""
+        if answer["era"] == self.expect.attempts.era:  # an earlier era's proof resets nothing
             self.expect.proven()
         registration = b64u_decode(answer["registration_id"])
         wrapped = b64u_decode(reply.body["wrapped_key"])
-        self.expect.released(
+        self.expect.recovered(
             sealing.open_backup_key(export_key, registration, wrapped), f"node {reply.node}"
         )
 
@@ -440,6 +467,16 @@ class Client:
         """Delete the record, which was read in this era."""
         await self.until_ok("delete", "DELETE", f"/v1/record?era={era}", era=era)
         self.expect.ended()
+        self.awaits_purge = True
+
+    async def erase(self) -> bool:
+        """Try once to delete the record finally, when the history is over; True if that worked."""
+        era = (await self.look(None)).body["era"]
+        node, path = self.any_node(), f"/v1/record?era={era}"
+        reply = await self.send(node, "delete", "DELETE", f"{path}&final=true", era=era, final=True)
+        if reply.code == "malformed":  # Every deletion is final at an older node.
+            reply = await self.send(node, "delete", "DELETE", path, era=era)
+        return reply.ok
 
     @property
     def may_guess(self) -> bool:

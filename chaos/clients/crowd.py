@@ -1,12 +1,12 @@
-"""The clients of a chaos run: phones that work, and probes that read.
+"""The clients of a chaos run: phones, which register and log in, and probes, which only read.
 
 Each phone does one operation after the other (`chaos.clients.phone`). A probe reads the same record
-at the same node again and again, which shows when a shard has no service. New accounts arrive
-throughout, because a first registration has its own steps.
+at the same node again and again, which shows when a shard has no service. New accounts are added
+throughout the run, because a first registration has its own steps.
 
-A phone that gives up is a violation only if a quorum could have served it. So its time starts again
-while the probes find most nodes down, or the faults leave no quorum. The run limits how long
-they may take to come back.
+If a phone gives up, that is a violation only if a quorum could have served it. So a phone's time
+limit starts again while the probes find most nodes down, or while the faults leave no quorum. The
+run has its own limit for how long the nodes may take to come back.
 """
 
 from __future__ import annotations
@@ -36,30 +36,39 @@ PROBE_REQUEST_S: Final = 2.0
 PROBE_EVERY_S: Final = 0.4
 THINK_S: Final = 0.1
 QUIET_S: Final = 10.0
-"""The pause of phones and probes while they leave a slow vault to the users."""
+"""The pause between the requests of a phone or probe during `Crowd.stand_back`.
+
+It leaves the capacity of a slow vault to the users whose calls are measured.
+"""
 NEWCOMER_EVERY_S: Final = 2.0
 NEWCOMERS: Final = 200
-"""At most, because every account is read through every node at the end."""
+"""The most accounts that are added during a run.
+
+The number is limited because every account is read through every node at the end.
+"""
 DELETE_S: Final = 20.0
 PROBES_FROM: Final = 1_000
 FINAL_FROM: Final = 5_000
 CANDIDATES: Final = 400
-"""Accounts to try until every shard has one; with 16 shards 60 are enough on average."""
+"""The most account names to try in order to find one for every shard.
+
+With 16 shards, 60 are enough on average.
+"""
 
 
 class Crowd:
     """The clients of one run. Use `async with`, then `start`, then `stop`.
 
     Args:
-        connection_file: of the vault.
+        connection_file: the vault's connection file.
         count: number of phones.
-        seed: for everything random.
-        shards: of the vault; each gets probes.
+        seed: the seed of all random choices.
+        shards: the vault's number of shards. Each shard gets probes.
         limit: guesses per registration.
-        prefix: of all account names.
+        prefix: the prefix of all account names.
         faults: the driver's faults, which tell whether a quorum is left.
         waits_for_locks: whether a phone that has no guesses left waits until it is locked.
-        grace_s: of the vault.
+        grace_s: the vault's grace period.
     """
 
     def __init__(
@@ -102,10 +111,14 @@ class Crowd:
         self._quiet_until = 0.0
 
     async def __aenter__(self) -> Self:
-        """Open the connections. Probes have an app's tokens, which a wrong clock spoils."""
+        """Open the connections of the phones and the probes.
+
+        The probes use short-lived tokens as an app does, so a node with a wrong clock refuses them.
+        """
         connect = partial(Endpoints.connect, self._file, limit=self._limit)
         self._vaults.append(await connect(request_s=PHONE_REQUEST_S, token_age_s=TOKEN_AGE_S))
         self._vaults.append(await connect(request_s=PROBE_REQUEST_S))
+        self._vaults[0].scope += " vault:undo"  # It has an effect only if the tenant may undo.
         self._vaults[1].token_s = TOKEN_LIFETIME_S
         return self
 
@@ -124,7 +137,7 @@ class Crowd:
 
     @property
     def expectations(self) -> list[Expectation]:
-        """The expectations of each phone."""
+        """For each phone, what it knows of its account and the contradictions that it has found."""
         return [phone.expect for phone in self.phones]
 
     async def start(self) -> None:
@@ -204,7 +217,10 @@ class Crowd:
             context.load_verify_locations(cadata=authorities)
 
     def stand_back(self, seconds: float) -> None:
-        """For this long, send few requests, and do not give up. All answers are still checked."""
+        """Make the clients send few requests for this long, and never give up meanwhile.
+
+        All answers are still checked.
+        """
         self._quiet_until = self._vault.down_at = time.monotonic() + seconds
 
     async def _pause(self, usual_s: float) -> None:
@@ -236,13 +252,14 @@ class Crowd:
             self.ended.append(f"I4: {phone.account} got a permanent error: {error}")
 
     async def everybody(self, timeout_s: float, least: int = 0) -> None:
-        """Wait until each running phone has finished two more operations, and `least` in all.
+        """Wait until each running phone has finished two more operations, and `least` in total.
 
-        A phone's time starts again whenever the vault tells it to wait for its lock. That wait has
-        a limit of its own.
+        A phone's time limit starts again whenever it finds its account exhausted but not yet
+        locked. That wait has a limit of its own.
 
         Raises:
-            TimeoutError: names the phones that have not.
+            TimeoutError: the message names the phones that have not finished in time.
+
         """
         target = {phone.account: max(phone.done + 2, least) for phone in self.phones}
         began = time.monotonic()
@@ -274,12 +291,16 @@ class Crowd:
         await asyncio.gather(*(self._look(number) for number in range(len(self.shards))))
 
     async def delete_accounts(self) -> list[str]:
-        """Delete the crowd's records, outside its history; returns the accounts that are left."""
+        """Delete all accounts of the crowd, and return those that could not be deleted.
+
+        These requests are not recorded in the history.
+        """
         left = set(self.records)
 
         async def delete(vault: Endpoints, account: str) -> None:
             client = Client(vault, 0, OperationHistory(), random.SystemRandom(), account)
-            await client.delete_era((await client.look(None)).body["era"])
+            while not await client.erase():  # noqa: ASYNC110 - it polls the vault
+                await asyncio.sleep(0.2)
             left.remove(account)
 
         with suppress(OSError):  # which includes TimeoutError

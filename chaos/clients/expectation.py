@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class EraAttempts:
-    """The attempts in one era of a registration; ids as in the API."""
+    """The attempts of one era of a registration, grouped by whether they were charged."""
 
     registration_id: str
     era: int
@@ -61,21 +61,26 @@ class Expectation:
     def activated(
         self, registration_id: str, birth_era: int, password: bytes, backup_key: bytes
     ) -> None:
-        """A registration is active: the old key is gone and the list is empty."""
+        """Record that a new registration has replaced the old key, and has no attempts yet."""
         self.password, self.backup_key = password, backup_key
-        self._turn(EraAttempts(registration_id, birth_era + 1))
+        self._begin_era(EraAttempts(registration_id, birth_era + 1))
 
     def proven(self) -> None:
-        """A proof was accepted: the list is empty and the era one higher."""
-        self._turn(EraAttempts(self.attempts.registration_id, self.attempts.era + 1))
+        """Record that a proof was accepted, which begins the next era with no attempts."""
+        self._begin_era(EraAttempts(self.attempts.registration_id, self.attempts.era + 1))
 
     def ended(self) -> None:
-        """The record was deleted."""
+        """Record that the account's key was deleted."""
         if self.now is not None:
             self.past.append(self.now)
         self.now = None
 
-    def _turn(self, attempts: EraAttempts) -> None:
+    def undone(self, era: int) -> None:
+        """Record that the deleted key is back in this era, with the attempts that it had."""
+        before = self.past[-1]
+        self.now = EraAttempts(before.registration_id, era, {*before.counted}, {*before.doubtful})
+
+    def _begin_era(self, attempts: EraAttempts) -> None:
         if self.now is not None:
             self.past.append(self.now)
         self.now = attempts
@@ -120,22 +125,22 @@ class Expectation:
                 f"{attempts.most} were made in era {attempts.era}"
             )
 
-    def released(self, backup_key: bytes, where: str) -> None:
+    def recovered(self, backup_key: bytes, where: str) -> None:
         """Check the key from a recovery."""
         if backup_key != self.backup_key:
             self._break(f"I4: {where}: recovered another key than the acknowledged one")
 
     def refused(self, what: str) -> None:
-        """Record a refusal that must not happen."""
+        """Record the violation that the vault has refused a request which it must accept."""
         self._break(f"I4: {what}")
 
     def _break(self, what: str) -> None:
         self.broken.append(f"account {self.name}: {what}")
 
     def judge(self, testimony: Testimony) -> None:
-        """Compare the shares that were given with the count.
+        """Record a violation if nodes gave shares for attempts that the vault did not count.
 
-        The count must have been read after the last attempt.
+        The client must have read the account's count of guesses after its last attempt.
         """
         givers = {each.attempt_id: seats for each, seats in testimony.given.items()}
         evaluated = testimony.evaluated()

@@ -1,8 +1,8 @@
 """A client that does everything a phone can do to its record.
 
-In addition to `Client` it sends the same attempt to all nodes at once, sends a late proof, uses its
-last guess, proves an earlier guess within the grace, waits for the lock, deletes, and registers
-again. In each case it knows the right answer of the vault.
+In addition to `Client` it sends the same attempt to all nodes at once, sends a proof for an earlier
+era, uses its last guess, proves an earlier guess within the grace, waits for the lock, deletes, and
+undoes that or registers again. In each case it knows the right answer of the vault.
 """
 
 from __future__ import annotations
@@ -21,20 +21,22 @@ if TYPE_CHECKING:
     from chaos.history import Op, Reply
 
 TWINS_FROM: Final = 10_000
-"""The first client number for simultaneous requests of a phone, because a client has one operation
-open.
+"""The first of the extra client numbers under which a phone sends simultaneous requests.
+
+They are needed because the history allows each client only one open operation.
 """
 MAJORITY: Final = 3
 LOCK_PATIENCE_S: Final = 120.0
 """How long a lock may take after the grace has ended."""
 LOCK_POLL_S: Final = 0.5
 SHUN_S: Final = 10.0
-"""After a request timed out, its node is used less for this long."""
+"""For this long after a request has timed out, the phone rarely chooses that node."""
 SHUN_CHANCE: Final = 0.9
 TOKEN_AGE_S: Final = 11 * 3600
 """Tokens were issued this long ago and are valid for this much longer, so that a node accepts them
 although its wall clock is wrong. (At most 24 h: docs/reference/client-api.md.)
 """
+UNDO_PATH: Final = "/v1/record/undo"
 SHUT: Final = frozenset({"exhausted", "locked"})
 TOO_LATE: Final = SHUT | {"superseded", "not-registered", "stale"}
 
@@ -44,15 +46,22 @@ class Phone(Client):
     """One account and its client, which can also send to all nodes at once."""
 
     waits_for_lock: bool = True
-    """Otherwise it registers again as soon as its guesses have run out."""
+    """Whether the phone waits for its account to be locked when it has no guesses left.
+
+    Otherwise it registers again at once.
+    """
     grace_s: float = 0.0
     calm_since: Callable[[], float] = float
     """The monotonic time at which a fault last began or ended. A fault can pause the grace, or
     make it start again."""
     seen_in_grace_at: float = field(init=False, default=0.0)
-    """The monotonic time at which the vault last told it to go on waiting for its lock."""
+    """The monotonic time at which the vault last showed the account as exhausted but not yet
+    locked."""
     shut_era: int | None = field(init=False, default=None)
-    """The era in which the guesses ran out, until the next registration."""
+    """The era in which the account's guesses ran out.
+
+    It is None again after a proof or a new registration.
+    """
     done: int = field(init=False, default=0)
     """Finished operations."""
     _shunned: dict[int, float] = field(init=False, default_factory=dict)
@@ -86,7 +95,9 @@ class Phone(Client):
             await self.overtaken()
             await self.everywhere()
             await self.to_the_end(prove=False)
-            await self.delete()
+            await self.guess_wrong()
+            await self.delete(undo=True)
+            await self.delete(undo=False)
         elif draw < 0.08:
             await self.register(b"right %d" % self.random.getrandbits(32))
         elif draw < 0.32 and self.may_guess:
@@ -98,7 +109,7 @@ class Phone(Client):
         elif draw < 0.58:
             await self.to_the_end(prove=self.random.random() < 0.5)
         elif draw < 0.62:
-            await self.delete()
+            await self.delete(undo=self.random.random() < 0.5)
         elif draw < 0.70 and self.may_guess:
             await self.overtaken()
         else:
@@ -113,7 +124,7 @@ class Phone(Client):
             self.expect.refused("a wrong password opened the record")
 
     async def everywhere(self) -> None:
-        """Send one attempt to every node at once: it is charged once (I5)."""
+        """Send one attempt to all nodes at once, and check that it is charged at most once (I5)."""
         guess = self.guess(self.expect.password)
         nodes = list(self.vault.urls)
         replies = await asyncio.gather(
@@ -152,7 +163,11 @@ class Phone(Client):
     async def _store(
         self, path: str, upload: dict[str, Any], signature: dict[str, str], facts: dict[str, Any]
     ) -> None:
-        """Send a first put with its activation to three nodes, of which two only confirm it."""
+        """Upload a registration and activate it.
+
+        An account's first registration goes to three nodes at once, together with its activation.
+        Two of these nodes are asked only to confirm it.
+        """
         if facts["era"] % EPOCH_SPAN == 0:
             puts = []
             for place, node in enumerate(self.random.sample(list(self.vault.urls), MAJORITY)):
@@ -163,7 +178,7 @@ class Phone(Client):
         await super()._store(path, upload, signature, facts)
 
     async def overtaken(self) -> None:
-        """Send a late proof: it gets the key, and a newer guess stays counted."""
+        """Send a proof for an earlier era: it gets the key, and a newer guess stays counted."""
         guess = self.guess(self.expect.password)
         answer = await self.answered(guess)
         await self.login()
@@ -173,7 +188,11 @@ class Phone(Client):
         await self.observe()
 
     async def to_the_end(self, *, prove: bool) -> None:
-        """Guess until the vault refuses; then prove an earlier guess, or wait for the lock."""
+        """Use up all guesses, until the vault refuses the next one.
+
+        With `prove`, then send the proof of an earlier, right guess. Without it, or if that proof
+        fails, register again, after waiting for the lock if `waits_for_lock` is set.
+        """
         kept: tuple[Guess, Mapping[str, Any]] | None = None
         if prove:
             guess = self.guess(self.expect.password)
@@ -192,7 +211,11 @@ class Phone(Client):
         await self.register(b"right %d" % self.random.getrandbits(32))
 
     async def _refused(self) -> str | None:
-        """Send a wrong guess until the answer is final; returns the code of a refusal, or None."""
+        """Send one wrong guess, with retries, and return None if the vault answers it.
+
+        If the vault refuses the guess because the account is exhausted or locked, return the error
+        code.
+        """
         guess = self.guess(b"wrong %d" % self.random.getrandbits(64))
         began = time.monotonic()
         while True:
@@ -204,7 +227,7 @@ class Phone(Client):
             await self._may_go_on("attempt", reply, began)
 
     async def _proved_in_time(self, guess: Guess, answer: Mapping[str, Any]) -> bool:
-        """Send a proof until the answer is final; returns whether it has released the key."""
+        """Send a proof until the answer is final; returns whether it has recovered the key."""
         export_key = guess.opens(answer)
         if export_key is None:
             raise RefusedError("the right password does not open the vault's answer")
@@ -230,7 +253,11 @@ class Phone(Client):
             await asyncio.sleep(LOCK_POLL_S)
 
     async def observe(self, node: int | None = None) -> Mapping[str, Any]:
-        """Read the record; a full one must be exhausted, then locked."""
+        """Read the record, and check it against what this phone knows.
+
+        After the last guess the record must be exhausted or locked, and after a deletion it must be
+        absent.
+        """
         if self.shut_era is None and self.expect.now is not None:
             return await super().observe(node)
         reply = await self.look(node)
@@ -246,11 +273,30 @@ class Phone(Client):
             self.expect.refused(f"node {reply.node}: {body['state']} after it was deleted")
         return body
 
-    async def delete(self) -> None:
-        """Delete the record, check that it is gone, and register again."""
+    async def delete(self, *, undo: bool) -> None:
+        """Delete the key, and check that it is gone. Then undo that if possible, or register."""
         await self.delete_era((await self.observe())["era"])
-        await self.observe()
-        await self.register(b"right %d" % self.random.getrandbits(32))
+        record = await self.observe()
+        if undo and "deleted" in record and await self._undone(record):
+            await self.observe()
+        else:
+            await self.register(b"right %d" % self.random.getrandbits(32))
+
+    async def _undone(self, record: Mapping[str, Any]) -> bool:
+        """Undo the deletion, with retries. Return False if the key was already purged."""
+        body = {"era": record["era"], "registration_id": record["deleted"]["registration_id"]}
+        began = time.monotonic()
+        while True:
+            reply = await self.send(self.any_node(), "undo", "POST", UNDO_PATH, body, **body)
+            if reply.ok:
+                self.awaits_purge = False
+                self.expect.undone(record["era"] + 1)
+                return True
+            if reply.code == "not-registered":
+                return False
+            # During a roll, some nodes may not have the tenant's `allow_undo` yet.
+            if reply.status != 403 or self.vault.overdue(began):
+                await self._may_go_on("undo", reply, began)
 
     async def register(self, password: bytes, *, key_bytes: int = 32) -> None:
         """Register a new key, which also ends an exhausted or locked state."""

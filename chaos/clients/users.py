@@ -28,7 +28,7 @@ KEY: Final = b"\x5a" * 32
 AT_ONCE: Final = 8
 """Accounts that are prepared or read at the same time."""
 REGISTERS_EVERY: Final = 8
-"""One of this many users registers, and the others recover their key."""
+"""One user in this many registers a key. All others recover theirs."""
 RETRY_S: Final = 1.0
 
 
@@ -75,7 +75,10 @@ class Users:
         """The longest time by which a call began late, because this process got no CPU."""
 
     def _device(self, user: _User, *, new: bool = True) -> AsyncVault:
-        """The user's new device, or one without state. Each user is near another node."""
+        """Return a client for the user, which has a state file only if `new` is true.
+
+        The order of the nodes is rotated, so that different users ask different nodes first.
+        """
         arguments = self._file().client(user.account)
         nodes = list(arguments["endpoints"])
         near = user.number % len(nodes)
@@ -84,7 +87,7 @@ class Users:
         return AsyncVault(**arguments, state_file=state, hazmat_identity_ksf=True)
 
     async def _for_all(self, do: Callable[[_User, AsyncVault], Awaitable[None]]) -> None:
-        """Do something to each account that has a key from the start."""
+        """Call `do` for each user who recovers a key, with a client for that user's account."""
         users = [each for each in self._users if not each.registers]
         if not users:
             return
@@ -146,7 +149,7 @@ class Users:
         return None
 
     async def count_guesses(self) -> None:
-        """Ask the healed vault which calls have cost a guess; raises VaultError."""
+        """After the faults, ask the vault which calls have cost a guess; raises VaultError."""
         await self._for_all(self._count_guesses)
 
     async def _count_guesses(self, user: _User, vault: AsyncVault) -> None:

@@ -32,9 +32,9 @@ from quorumvault_engines.processes import kill_session
 
 POLL_S: Final = 0.02
 FAREWELL_S: Final = 10.0
-"""The longest wait after the last task for the client to learn that it was the last."""
+"""How long to wait, after the last task, for a remote client to learn that no task is left."""
 SHOWN_CHARS: Final = 400
-"""Of a program's output, in a report."""
+"""The most characters of a program's output that a report quotes."""
 
 _RULE: Final = "Read the task from stdin, and print the result as the last line of stdout."
 
@@ -44,7 +44,7 @@ class CannotStartError(Exception):
 
 
 class Program:
-    """A shell command that is started for each task."""
+    """A client under test that is started as a shell command, once for each task."""
 
     def __init__(self, command: str, timeout_s: float) -> None:
         self._command, self._timeout_s = command, timeout_s
@@ -98,7 +98,10 @@ class Program:
         return process.returncode, stdout, stderr
 
     def _read(self, process: subprocess.Popen[bytes]) -> list[bytes]:
-        """The ends of stdout and stderr; a daemon of a build tool may keep both open for ever."""
+        """Read the program's output until it exits, and return the ends of stdout and stderr.
+
+        It does not wait for the pipes to close, because a build tool's daemon may keep them open.
+        """
         deadline = time.monotonic() + self._timeout_s
         ends = {pipe.fileno(): b"" for pipe in (process.stdout, process.stderr) if pipe}
         with selectors.DefaultSelector() as selector:
@@ -132,7 +135,11 @@ class Remote:
         self._told = threading.Event()
 
     def run(self, task: Task) -> Result:
-        """See `Client.run`; raises TimeoutError: a late client would spoil the next task."""
+        """Offer the task to the client, and wait for its result.
+
+        After the time limit it raises TimeoutError, which ends the test, because a client that is
+        still working would disturb the next task.
+        """
         self._task = task
         try:
             return self._results.get(timeout=self._timeout_s)
@@ -140,7 +147,7 @@ class Remote:
             raise TimeoutError(f"no result for task {task.id} ({task.scenario})") from None
 
     def kill(self) -> None:
-        """It cannot be killed from here, and gives up by itself."""
+        """Do nothing, because a remote client cannot be killed. It gives up by itself."""
 
     def finish(self) -> None:
         """Tell the client that no task is left."""

@@ -1,4 +1,4 @@
-"""What a client under test gets and returns: one task, one result (conformance.md)."""
+"""The task that a client under test receives, and the result that it returns (conformance.md)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ Outcome = Literal[
 ]
 
 ONE_PROOF: Final = "one-proof"
-"""The feature whose rules hold in every scenario."""
+"""The name of the feature that limits how many proofs a client signs.
+
+Its rules apply in every scenario.
+"""
 REQUIRED_FEATURES: Final = ("token-renewal", "sign-in", "password-change", "failing-state")
 OPTIONAL_FEATURES: Final = (
     "second-form",
@@ -44,14 +47,19 @@ OPTIONAL_FEATURES: Final = (
     "signed-shares",
     ONE_PROOF,
     "second-opinions",
+    "final-deletion",
 )
-"""A client gets the tasks of a feature only if it declares it, so it never gets unknown ones."""
+"""The features that a client may declare.
+
+It gets the tasks of a feature only if it declares that feature, so it never gets a task that it
+does not know.
+"""
 FIRST_FEATURES: Final = ("second-form",)
-"""Those of a client that was written before results had `features`."""
+"""The features that are assumed for a client whose results have no field `features`."""
 
 
 class Endpoint(Struct, frozen=True):
-    """A node, as an app ships it."""
+    """A node's address, as an app has it in its configuration."""
 
     url: str
     node: int
@@ -71,7 +79,7 @@ class Access(Struct, frozen=True, kw_only=True):
 
 
 class Range(Struct, frozen=True):
-    """As in a connection file, with cluster ids in place of paths."""
+    """A range of accounts as in a connection file, but with cluster ids instead of paths."""
 
     start: str
     current: str
@@ -92,6 +100,7 @@ class Task(Access, frozen=True, kw_only=True):
     new_password: str | None = None
     fresh_token: str | None = None
     if_absent: bool = False
+    final: bool = False
     nfd_guess: bool = True
     saves_fail: bool = False
     previous: Access | None = None
@@ -111,7 +120,10 @@ class Result(Struct, frozen=True):
 
 
 class Mistake(Exception):  # noqa: N818 - of the client, not of this program
-    """What the client did wrong; with rule and page if they are not those of the scenario."""
+    """Something that the client under test did wrong.
+
+    `rule` and `see` name the broken rule and its page, if they differ from the scenario's.
+    """
 
     def __init__(self, what: str, rule: str = "", see: str = "") -> None:
         super().__init__(what)
@@ -122,14 +134,14 @@ class Client(Protocol):
     """The client under test."""
 
     def run(self, task: Task) -> Result:
-        """Have it perform a task; raises Mistake if it returns no result."""
+        """Make the client perform a task, and raise Mistake if it returns no result."""
 
     def kill(self) -> None:
         """End the running task abruptly, if that is possible; its outcome is `unavailable`."""
 
 
 def decode_result(text: bytes) -> Result:
-    """Raises ValueError, which names the field."""
+    """Decode a client's result from JSON; raises ValueError, which names the bad field."""
     if len(text) > MAX_RESULT_BYTES:
         raise ValueError(f"it has over {MAX_RESULT_BYTES} bytes")
     try:

@@ -69,8 +69,8 @@ class Listeners:
     """One listener for each node; plain HTTP if there is no authority.
 
     Attributes:
-        vault: may be replaced at any time.
-        uris: of the certificates; may be changed before `start`.
+        vault: the vault that answers the requests. It may be replaced at any time.
+        uris: the URI in each node's certificate. They may be changed before `start`.
         host: the name under which the client reaches the loopback address.
 
     """
@@ -219,7 +219,11 @@ async def read_body(request: web.BaseRequest, limit: int) -> bytes:
 
 
 async def _chunks(reply: Reply) -> AsyncIterator[bytes]:
-    """The body without a Content-Length, so that the client has to count and time it."""
+    """Yield a reply's body in pieces, and pause for the reply's `drip_s` after each.
+
+    A body that is sent this way has no Content-Length, so the client must enforce its own limits on
+    size and time.
+    """
     size = 1 if reply.drip_s else MAX_BODY_BYTES
     for start in range(0, len(reply.body), size):
         yield reply.body[start : start + size]

@@ -19,7 +19,10 @@ _BOXES: Final = ("Seal both boxes as in the worked vector.", "protocol/client.md
 
 
 class OtherDevice:
-    """Its requests are not among the vault's calls, and meet no faults."""
+    """A second, correct device of the user.
+
+    Its requests bypass the listeners, so they are not recorded and no fault affects them.
+    """
 
     def __init__(self, vault: HonestVault, *, hazmat_identity_ksf: bool) -> None:
         self._vault, self._ksf = vault, hazmat_identity_ksf
@@ -41,14 +44,14 @@ class OtherDevice:
         vault.commit(Activate(vault.record_id, rid, _engines.ed25519_sign(self._seed, message)))
 
     def guess(self, times: int = 1) -> bytes:
-        """Use guesses; returns the id of the last attempt."""
+        """Spend `times` guesses of the account, and return the id of the last attempt."""
         for _ in range(times):
             attempt = os.urandom(32)
             self._vault.commit(Charge(self._vault.record_id, self._vault.era, attempt))
         return attempt
 
     def prove(self, attempt: bytes) -> None:
-        """Prove the password of its own registration, which ends the era."""
+        """Send a proof of this attempt for the key that this device registered, ending the era."""
         vault = self._vault
         message = identifiers.prove_message(vault.cluster_id, self._id, vault.era, attempt)
         signature = _engines.ed25519_sign(self._seed, message)

@@ -42,14 +42,20 @@ PASSWORD: Final = "correct horse battery staple"  # noqa: S105
 OTHER_PASSWORD: Final = "violet kettle harbour mile"  # noqa: S105
 
 MAX_TRACED_CALLS: Final = 40
-"""For each task; a client that retries for 30 s makes hundreds."""
+"""The most calls that the trace shows for one task.
+
+A client that retries for 30 s makes hundreds.
+"""
 
 _task_ids: Final = itertools.count(1)
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A situation, and the rule for it; `see` is a heading in docs/."""
+    """One conformance test: a situation, the rule for a client in it, and the code that plays it.
+
+    `see` names the heading of the manual that states the rule.
+    """
 
     name: str
     situation: str
@@ -80,11 +86,11 @@ def require(condition: object, mistake: str) -> None:
 
 
 class Trial:
-    """What a scenario works with.
+    """One run of a scenario, with the vault, the client and the checks that it uses.
 
     Attributes:
         key: the backup key of the account.
-        calls: those of the last task, to both vaults of a succession.
+        calls: the requests of the last task, including those to a previous vault.
 
     """
 
@@ -108,7 +114,10 @@ class Trial:
         self._trace: list[str] = []
         self._declared: Callable[[], Collection[str]] = tuple
         self._signed_with: dict[bool, str] = {}
-        """The password of each vault's proof in the last task, if that ended as `unavailable`."""
+        """The passwords for which the last task signed proofs, if it ended as `unavailable`.
+
+        The key is True for the previous vault, and False for the current one.
+        """
 
     def run(self, declared: Callable[[], Collection[str]], *, skip: bool = False) -> Verdict:
         """Play the scenario, up to the client's first mistake.
@@ -136,11 +145,17 @@ class Trial:
         return Verdict(name, result, situation, rule, f"docs/{see}", what, trace, feature)
 
     def declares(self, feature: str) -> bool:
-        """Whether the client has this feature. That may take a task, so ask between two tasks."""
+        """Whether the client declares this feature.
+
+        Finding that out may need a task of its own, so call this only between two tasks.
+        """
         return feature in self._declared()
 
     def another_account(self) -> tuple[HonestVault, OtherDevice]:
-        """A record that a lying node can pass off as this account's, and a device of its owner."""
+        """Return a vault with another user's record, and a device of that user.
+
+        A lying node can pass that record off as the record of the account under test.
+        """
         vault = HonestVault(tokens=self.vault.tokens, key_seed=KEY_SEED)
         vault.record_id = self.vault.record_id
         return vault, OtherDevice(vault, hazmat_identity_ksf=self._ksf)
@@ -157,7 +172,7 @@ class Trial:
         return vault, OtherDevice(vault, hazmat_identity_ksf=self._ksf)
 
     def before_succession(self) -> dict[str, Any]:
-        """The fields of a task for the same device, when its app knew only the previous vault."""
+        """Return the task fields for this device at the time when it knew only the old vault."""
         return structs.asdict(self._previous or self._access) | {"previous": None}
 
     def given_signing_keys(self) -> None:
@@ -170,9 +185,10 @@ class Trial:
         self.other.register(password.encode(), self.key)
 
     def fault(self, step: str | None, fault: Fault, *, nodes: int = 1) -> None:
-        """During the next task, the first nodes that get this step have a fault in it.
+        """During the next task, let `fault` answer this step at the first nodes that get it.
 
-        So the client meets the fault, in whichever order it asks. None: every step with a token.
+        So the client meets the fault in whichever order it asks the nodes. `nodes` is the number of
+        faulty nodes. If `step` is None, the fault applies to every request with a token.
         """
         faulty: set[int] = set()
 
@@ -185,7 +201,7 @@ class Trial:
         self.vault.interfere = interfere
 
     def after(self, step: str, event: Callable[[], object]) -> None:
-        """During the next task, something happens once, just after a node has performed a step."""
+        """During the next task, call `event` once, just after a node has performed this step."""
 
         def interfere(_: Call, answer: Answer) -> Reply:
             self.vault.interfere = None

@@ -14,6 +14,7 @@ import itertools
 import os
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import parse_qsl, urlsplit
 from uuid import UUID
 
 from chaos.conformance.wire import Call, Reply, ok, parse, problem
@@ -22,17 +23,19 @@ from cluster.state_machine.commands import (
     Charge,
     Delete,
     Expire,
+    Hide,
     OutcomeStatus,
     Prove,
     Register,
+    Undo,
 )
-from cluster.state_machine.record import Rules, apply, state_of
+from cluster.state_machine.record import HiddenRecord, Rules, apply, state_of
 from cluster.state_machine.restore import restored
 from cluster.state_machine.signatures import verified as is_signed
 from cluster.types import EPOCH_SPAN
 from node.problems import Code, Problem, malformed
 from quorumvault_engines import _engines, identifiers
-from quorumvault_engines.api import KSF, SUITE
+from quorumvault_engines.api import KSF, MOVED, SUITE
 from quorumvault_engines.encoding import b64u_encode, enc
 
 if TYPE_CHECKING:
@@ -54,14 +57,16 @@ class HonestVault:
     """Five nodes, whose ids are their seats.
 
     Attributes:
-        tokens: those that are accepted; if there are none, any is.
-        key_seed: of the OPAQUE key pair and the seats' signing keys.
+        tokens: the accepted tokens. If it is empty, every token is accepted.
+        key_seed: the seed of the OPAQUE key pair and the seats' signing keys.
         replaced: by seat, the id that its node shows in `GET /v1/vault` instead.
         down, hsm_unavailable, bad_shares: nodes with that fault.
         old_nodes: nodes that leave `content` out of the answers to a PUT and an activation.
         unsigned: nodes of a release that does not sign its shares.
-        two_step: nodes of a release that takes no `signature` in a PUT, like those above.
+        two_step: nodes of a release that takes no `signature` in a PUT. `old_nodes` and
+            `unsigned` nodes take none either.
         knows_pins: false for a release that refuses the parameter `pins`, as `old_nodes` do.
+        without_undo: nodes of a release that refuses the option `final`, and hides no key.
         interfere: gets each valid call and a function that performs it; returns the reply, or None
             to close the connection.
         evaluated: attempt id, era and evaluation of each answered attempt.
@@ -85,6 +90,7 @@ class HonestVault:
     two_step: set[int] = field(default_factory=set)
     knows_pins: bool = True
     ksf: str = KSF
+    without_undo: set[int] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.rules = Rules(self.cluster_id, self.limit)
@@ -194,6 +200,15 @@ class HonestVault:
         """End the grace period."""
         self.commit(Expire(self.record_id, self.era))
 
+    def hide(self) -> None:
+        """Delete the key, but keep it hidden in the record, so that `undo` can bring it back."""
+        self.commit(Hide(self.record_id, self.era, 0))
+
+    def undo(self) -> None:
+        """Bring the hidden key back, if there is one."""
+        if self.hidden:
+            self.commit(Undo(self.record_id, self.era, self.hidden.registration_id))
+
     def restore(self, backed_up: Record | None) -> None:
         """Begin the vault's next life with the record of a backup."""
         self.rules = replace(self.rules, epoch=self.rules.epoch + 7)
@@ -204,6 +219,11 @@ class HonestVault:
     def active(self) -> Registration | None:
         """The active registration."""
         return self.record.active if self.record else None
+
+    @property
+    def hidden(self) -> Registration | None:
+        """The registration whose deletion can be undone."""
+        return self.record.hidden.registration if isinstance(self.record, HiddenRecord) else None
 
     @property
     def era(self) -> int:
@@ -246,7 +266,11 @@ class HonestVault:
     def _evaluate(
         self, node: int, rid: bytes, element: bytes, *, verify: bool
     ) -> tuple[bytes, bool] | None:
-        """(evaluation, verified) from the shares of the node and the next seats."""
+        """Evaluate with the shares of this node and the next seats.
+
+        Return the evaluation and whether further shares have verified it, or None if there are too
+        few correct shares.
+        """
         seats = self._givers(node, 5 if verify else 3)
         if len(seats) < THRESHOLD:
             return None
@@ -303,7 +327,11 @@ class HonestVault:
         return reply.but(share=self.signed_share(call.node, rid, request))
 
     def _put(self, call: Call) -> Reply:
-        """A node that is to confirm does not wait: if it comes first, it proposes at once."""
+        """Answer the PUT of a registration.
+
+        A node that is only asked to confirm does not wait for the main request. If its request
+        arrives first, it stores the registration itself.
+        """
         if call.body.get("confirm") and self.active and self.active.registration_id == call.path_id:
             return self._stored(call, "active")
         sealed = b"".join(map(call.binary, ("record", "proof_box", "wrapped_key")))
@@ -420,15 +448,20 @@ class HonestVault:
         return described
 
     def _delete(self, call: Call) -> Reply:
-        era = int(call.path.partition("era=")[2].partition("&")[0])
-        outcome = self.commit(Delete(self.record_id, era))
+        query = dict(parse_qsl(urlsplit(call.path).query))
+        era, is_old = int(query["era"]), call.node in self.without_undo
+        if query.get("final") not in ({None} if is_old else {None, "true", "false"}):
+            return problem(400, "malformed")
+        is_final = is_old or query.get("final") == "true" or query.get("reason") == MOVED
+        command = Delete(self.record_id, era) if is_final else Hide(self.record_id, era, 0)
+        outcome = self.commit(command)
         if outcome.status is OutcomeStatus.STALE:
             return problem(409, "stale")
         return ok(state="none", receipt=self.receipt())
 
 
 def random_element() -> bytes:
-    """A valid element that is the evaluation of nothing."""
+    """Return a valid but random group element, to stand for a wrong evaluation."""
     return _engines.opaque_registration_start(os.urandom(8))[1]
 
 

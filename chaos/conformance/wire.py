@@ -40,11 +40,11 @@ class Reply:
     drip_s: float = 0.0
 
     def json(self) -> dict[str, Any]:
-        """The fields; none if the body is not JSON."""
+        """Return the fields of the JSON body, or an empty dict if the body is not JSON."""
         return dict(json.loads(self.body)) if self.body.startswith(b"{") else {}
 
     def but(self, **changes: object) -> Reply:
-        """The same answer with some fields changed, as a malicious node sends it."""
+        """Return a reply with the same status and JSON body, except for the given fields."""
         return Reply(self.status, _encode(self.json() | changes))
 
 
@@ -119,7 +119,7 @@ def parse(call: Call, body: bytes) -> None:
 
 
 def ok(**fields: object) -> Reply:
-    """An answer."""
+    """Return a reply with the status 200 and these fields as its JSON body."""
     return Reply(200, _encode(fields))
 
 

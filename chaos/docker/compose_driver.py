@@ -1,7 +1,8 @@
-"""The driver for the Compose stack that somebody is running, which outlives the driver.
+"""The driver for a Compose stack that a user has started, and that outlives the driver.
 
 Docker itself knows which containers are stopped, paused or unplugged, so a later command can end
-those faults. Only the cuts need a file, because a container loses its rules when it stops.
+those faults. Only the network cuts are saved in a file, because a container loses its firewall
+rules when it stops.
 """
 
 from __future__ import annotations
@@ -48,14 +49,17 @@ NOT_ON_A_STACK: Final = {
 }
 FOLLOW_S: Final = 1.0
 MAKE_S: Final = 900.0
-"""How long the healing waits for a `make` command, such as a roll of five nodes."""
+"""How long `heal` waits for a running `make` command, such as a restart of all five nodes."""
 CUTS_FOLDER: Final = Path("/run")
-"""Only root makes cuts and writes here, everybody can read it, and a boot clears it."""
+"""The folder of the file that records a stack's network cuts.
+
+Only root, who makes the cuts, can write there. Everybody can read it, and a reboot clears it.
+"""
 
 
 class _SavedCuts(msgspec.Struct, frozen=True):
     containers: frozenset[str]
-    """The cuts are void once all of these have been removed."""
+    """The ids of the stack's containers. Once all of them are removed, the cuts no longer apply."""
     cuts: frozenset[tuple[int, int]]
 
 
@@ -87,7 +91,11 @@ async def attached(folder: Path, environment: Mapping[str, str]) -> AsyncIterato
 
 
 class ComposeDriver(ContainerDriver):
-    """See `chaos.driver.CommandedDriver`. It neither creates nor removes anything of the stack."""
+    """Applies a test's faults to a Compose stack that is already running.
+
+    It implements `chaos.driver.CommandedDriver`, and neither creates nor removes any part of the
+    stack.
+    """
 
     name = "compose"
     cause_of_signals = "a Docker command"
@@ -101,12 +109,18 @@ class ComposeDriver(ContainerDriver):
             f"QUORUMVAULT_PROJECT={stack.project} {shell_word(Path(sys.argv[0]).absolute())} "
             f"chaos inject --compose {shell_word(stack.folder)} heal"
         )
-        """It has the program's path, because sudo does not search a virtual environment."""
+        """The command that error messages suggest for ending all faults.
+
+        It has the program's full path, because sudo does not search a virtual environment.
+        """
         self._following: asyncio.Task[None] | None = None
 
     @property
     def witnesses(self) -> Sequence[Path] | None:
-        """The shares since the start. It blocks, so use it only in a thread."""
+        """Files with the shares that the nodes have given since the driver started.
+
+        It is None unless all nodes record their shares. It blocks, so use it only in a thread.
+        """
         return asyncio.run(self.stack.take_witnesses())
 
     @property
@@ -137,7 +151,10 @@ class ComposeDriver(ContainerDriver):
         self._following = asyncio.create_task(self._follow_operator())
 
     async def _follow_operator(self) -> None:
-        """Every `make` command that changes the vault's files starts and ends a container."""
+        """Read the vault's files again whenever a container of the stack starts or ends.
+
+        That is enough, because every `make` command that changes these files runs a container.
+        """
         while await self._changed.wait():
             self._changed.clear()
             with contextlib.suppress(FaultRefusedError, DriverError):  # A node is being made anew.
@@ -160,7 +177,7 @@ class ComposeDriver(ContainerDriver):
         await super().heal(timeout_s)
 
     async def stop(self) -> None:
-        """Stop following the stack."""
+        """Stop watching the stack for changes. Its containers go on running."""
         if self._following is not None:
             self._following.cancel()
             await asyncio.wait([self._following])
@@ -203,7 +220,7 @@ class ComposeDriver(ContainerDriver):
 
     async def notice_changes(self, *, files: bool = False) -> None:
         """Follow what a person or a script has done, such as `make replace` or `make roll`."""
-        earlier = {n: self.faults.of_node(n) for n in self.nodes if not self._turns[n].locked()}
+        earlier = {n: self.faults.of_node(n) for n in self.nodes if not self._locks[n].locked()}
         containers = await self.stack.refresh(files=files)
         for node, faults in earlier.items():  # A later fault may be newer than these states.
             for each in faults:

@@ -33,7 +33,10 @@ _NOT_ONE_OFF: Final = "com.docker.compose.oneoff=False"
 
 
 class State(Struct, frozen=True, rename="pascal"):
-    """A paused container counts as running. One that does not run has the process id 0."""
+    """A container's state, as `docker inspect` reports it.
+
+    A paused container counts as running. One that does not run has the process id 0.
+    """
 
     running: bool
     paused: bool
@@ -134,7 +137,10 @@ class Containers:
         self.seats = {seat: seat for seat in SEATS}
         """The seat of each member."""
         self.wan = "none"
-        """The profile of the service `wan`, which carries the links if it exists."""
+        """The delay profile of the service `wan`.
+
+        If the stack has that service, the links between the nodes go through it.
+        """
         self.logs_since = 0.0
         """Earlier lines of the logs are left out; in seconds since 1970."""
         self._mesh = f"{project}_mesh"
@@ -148,15 +154,15 @@ class Containers:
         return f"{self.project}-node-{self.seats[node]}"
 
     def node(self, name: str) -> int | None:
-        """The node in a container; None if it has none."""
+        """Return the id of the node in the container with this name, or None if it has none."""
         return next((node for node in self.seats if self.name(node) == name), None)
 
     def address(self, node: int) -> str:
-        """Its address for other nodes."""
+        """Return the IP address at which the other nodes reach this node."""
         return f"{self.net}.0.{10 + self.seats[node]}"
 
     def ready_url(self, node: int) -> str:
-        """Its /readyz, from this machine."""
+        """Return the URL at which this machine reaches the node's /readyz."""
         return f"http://127.0.0.1:{self.ports}{self.seats[node]}090/readyz"
 
     async def inspect_all(self) -> dict[int, Container]:
@@ -169,7 +175,7 @@ class Containers:
         return (await inspect(self.name(node)))[0]
 
     def is_plugged(self, container: Container) -> bool:
-        """Whether it is in the network of the nodes."""
+        """Whether the container is connected to the network between the nodes."""
         return self._mesh in container.network_settings.networks
 
     async def do(
@@ -183,12 +189,12 @@ class Containers:
         await run(["docker", "network", "disconnect", self._mesh, self.name(node)])
 
     async def plug(self, node: int) -> None:
-        """Connect it again, with the same address."""
+        """Reconnect the node's container to the network between the nodes, at its old address."""
         address = self.address(node)
         await run(["docker", "network", "connect", "--ip", address, self._mesh, self.name(node)])
 
     async def move_tokens(self, node: int, *, hidden: bool) -> None:
-        """Rename the token directory on its volume, even if the node is down."""
+        """Hide or restore the node's HSM token by renaming its directory, even if it is down."""
         names = (TOKENS, HIDDEN_TOKENS) if hidden else (HIDDEN_TOKENS, TOKENS)
         image = (await self.inspect(node)).image
         await run(
@@ -204,7 +210,7 @@ class Containers:
         return {node: self._take_log(node) for node in self.seats}
 
     def last_line(self, node: int) -> str:
-        """The last line of the log. Blocks."""
+        """Fetch the node's log from Docker, and return its last line. This call blocks."""
         lines = self._take_log(node).read_text("utf-8", "replace").strip().splitlines()
         return lines[-1] if lines else "(empty log)"
 

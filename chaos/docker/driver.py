@@ -31,7 +31,7 @@ from chaos.driver import (
     DriverError,
     FaultRefusedError,
     NotDoneError,
-    in_turn,
+    lock_after_healing,
     refuse_unless_supported,
     unsupported,
 )
@@ -53,7 +53,10 @@ ANSWER_S: Final = 5.0
 START_S: Final = 60.0
 POLL_S: Final = 0.1
 STOP_S: Final = 30
-"""stop_grace_period of the compose file; a drain takes at most 10 s (drain_s)."""
+"""How long a node may take to stop.
+
+It equals `stop_grace_period` in the compose file. A drain takes at most 10 s (`drain_s`).
+"""
 KILLED: Final = 137
 """The exit code after SIGKILL."""
 TERMINATED: Final = 143
@@ -87,11 +90,14 @@ class _Event(msgspec.Struct, frozen=True):
 
 
 class ContainerDriver:
-    """The faults of five node containers. A subclass says where the containers come from."""
+    """Applies faults to five node containers, which a subclass creates or finds."""
 
     name = "docker"
     cause_of_signals = ""
-    """Not empty if others may stop the nodes, too, as `make roll` does."""
+    """The explanation to record if somebody else stops a node, as `make roll` does.
+
+    If it is empty, such an exit is a violation.
+    """
 
     def __init__(self, stack: Containers, connection_file: Path) -> None:
         self._stack = stack
@@ -104,7 +110,7 @@ class ContainerDriver:
         self.impossible: Mapping[str, str] = unsupported(
             NEVER | ({Need.CUTS: no_cut} if no_cut else {})
         )
-        self._turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._ours: Counter[tuple[int, int]] = Counter()
         """(node, exit code) of ends that the driver caused and Docker has not reported yet."""
         self._tokenless: set[int] = set()
@@ -116,7 +122,10 @@ class ContainerDriver:
         """Set when any container of the project starts, gets a signal or ends."""
 
     def _remember(self, cuts: Cuts) -> None:
-        """Keep the cuts for a later command, if the containers outlive this one."""
+        """Do nothing; a subclass saves the network cuts here, for a later command to find.
+
+        Saving them matters only if the containers outlive the current command.
+        """
 
     @property
     def nodes(self) -> tuple[int, ...]:
@@ -181,7 +190,7 @@ class ContainerDriver:
             self._deaths.append(Death(now, node, code, last, cause))
 
     def _watched(self) -> None:
-        """Check that ends of nodes are still being reported.
+        """Check that Docker still reports the exits of the nodes.
 
         Raises:
             DriverError: the stream of Docker events ended.
@@ -206,7 +215,7 @@ class ContainerDriver:
             return False
 
     async def _answers(self, node: int) -> str:
-        """A text that says whether a node can be reached from outside its network."""
+        """Ask the node's ops port from this machine, and describe the result in words."""
         try:
             async with (
                 aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=ANSWER_S)) as session,
@@ -249,12 +258,12 @@ class ContainerDriver:
                 return await self._operator.do(fault)
             case f.RestartLoop(node):
                 restart = partial(self._restart, node)
-                return await self.faults.restart_loop(fault, self._turns[node], restart)
+                return await self.faults.restart_loop(fault, self._locks[node], restart)
             case f.Stop(node):
-                async with in_turn(self._turns[node]):
+                async with lock_after_healing(self._locks[node]):
                     return await self._drain(fault)
             case _ if node is not None:
-                async with in_turn(self._turns[node]):
+                async with lock_after_healing(self._locks[node]):
                     seen = await self._to_container(fault)
                     self.faults.add(fault)
                     return seen
@@ -403,9 +412,9 @@ class ContainerDriver:
         return f"started the nodes {started}" if started else "no node was started"
 
     async def _heal_node(self, node: int) -> bool:
-        """Returns whether the node was started."""
-        async with self._turns[node]:
-            # A fault may have waited for its turn since before the healing.
+        """End the faults of one node, and return whether it had to be started."""
+        async with self._locks[node]:
+            # A fault may have waited for the lock since before the healing.
             self.faults.end_of_node(node, Lasts.UNTIL_START, Lasts.UNTIL_EXIT, Lasts.UNTIL_ENDED)
             container = await self._stack.inspect(node)
             if container.state.paused:
@@ -430,10 +439,10 @@ class DockerDriver(ContainerDriver):
 
     Args:
         root: an empty or new folder for connection file, witness files and logs.
-        shards: Raft groups.
+        shards: the number of shards.
         limit: guesses per registration.
         grace_s: seconds of grace after the last guess.
-        workers: for each seat; by default one.
+        workers: the number of workers of each seat; by default one.
         say: called with progress messages.
     """
 

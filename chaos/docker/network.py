@@ -36,7 +36,7 @@ USE_UNPLUG: Final = "use the fault unplug, which cuts one node off through Docke
 
 
 def why_no_cut() -> str | None:
-    """Why no rule can be set here; None if it can."""
+    """Return why this process cannot set firewall rules in the containers, or None if it can."""
     if os.geteuid() != 0:
         return f"a rule in the containers' networks needs root: run it with sudo, or {USE_UNPLUG}"
     for program, package in PROGRAMS.items():
@@ -64,8 +64,11 @@ class ContainerNetwork:
         self._remember = remember
         self.applied: Cuts = frozenset()
         self.dropped = 0
-        """Dropped packets, read whenever rules are replaced."""
-        self._turn = asyncio.Lock()
+        """The number of packets that the cuts have dropped.
+
+        It is updated whenever the rules are replaced.
+        """
+        self._lock = asyncio.Lock()
 
     async def require_namespaces(self) -> None:
         """Raise FaultRefusedError unless the processes of the containers are visible here."""
@@ -83,7 +86,7 @@ class ContainerNetwork:
         Raises:
             DriverError: the kernel refused them.
         """
-        async with self._turn:  # otherwise the older of two sets of rules could be written last
+        async with self._lock:  # otherwise the older of two sets of rules could be written last
             cuts = self._wanted()
             if not cuts and not self.applied:
                 return
@@ -144,7 +147,10 @@ class ContainerNetwork:
 
 
 def _is_visible(container: Container) -> bool:
-    """Whether its process id means its process here. Any other one may be in the host's network."""
+    """Whether the container's process id names that container's process on this machine.
+
+    If it named another process, the rules might be set in the host's own network.
+    """
     process = Path(f"/proc/{container.state.pid}")
     try:
         is_ours = any(container.id in (process / x).read_text() for x in ("cgroup", "mountinfo"))

@@ -1,7 +1,8 @@
 """Finds the stack that `make up` or plain Compose has started from a folder `deploy`.
 
-Everything comes from Docker, so it works without `deploy/run`, and under sudo. Only the stack for
-trying has services named node-1 to node-5 and a ceremony; a site of a real vault has neither.
+It gets all its information from Docker, so it works without `deploy/run`, and under sudo. It cannot
+mistake a production site for the trial stack, because only that stack has the services node-1 to
+node-5 and the volume `ceremony`.
 """
 
 from __future__ import annotations
@@ -46,7 +47,10 @@ _PROJECT: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 
 
 def project_of(folder: Path, environment: Mapping[str, str]) -> str:
-    """The project that `make` chooses for this folder; raises FaultRefusedError."""
+    """Return the name of the Compose project that `make` uses for this folder.
+
+    It raises FaultRefusedError if the folder has no stack for tests, or the name is invalid.
+    """
     if not all((folder / name).is_file() for name in ("docker-compose.yml", "compose.sh")):
         raise FaultRefusedError(
             f"{folder} has no stack for tests: name the folder deploy of the clone in which you "
@@ -95,14 +99,17 @@ class RunningStack(Containers):
         self.folder = folder
         self.connection_file = root / "connection.json"
         self.control: str | None = None
-        """The socket that takes commands, for the connection file."""
+        """The name of the socket that takes commands. It is written into the connection file."""
         self.container_ids: frozenset[str] = frozenset()
         self._witness_files: set[str] = set()
-        """The settings that any node has had so far; empty text for none."""
-        self._turn = asyncio.Lock()
+        """Every path that a node has been configured to write its witness file to.
+
+        An empty string stands for a node that writes none.
+        """
+        self._lock = asyncio.Lock()
 
     def log(self, node: int) -> Path:
-        """The log of a node, at the place where a demo has it."""
+        """Return the path for a node's saved log, which follows the layout of a demo's folder."""
         return self.root / f"node-{node}" / "node.log"
 
     def is_busy(self) -> bool:
@@ -129,7 +136,9 @@ class RunningStack(Containers):
         return copies
 
     async def refresh(self, *, files: bool = False) -> dict[int, Container]:
-        """Return the container of each node. Read the vault's files if asked, or if one is new.
+        """Return the container of each node.
+
+        The vault's files are copied again if `files` is true, or if a container is new.
 
         Raises:
             FaultRefusedError: the project is no complete stack of this folder.
@@ -144,7 +153,7 @@ class RunningStack(Containers):
             variables = dict(text.partition("=")[::2] for text in each.config.env or ())
             self._witness_files.add(variables.get(WITNESS_VARIABLE, ""))
         ids = frozenset(each.id for each in by_seat.values())
-        async with self._turn:
+        async with self._lock:
             if files or ids != self.container_ids:
                 await self._copy_files(by_seat[1])
                 self.container_ids = ids
@@ -171,7 +180,10 @@ class RunningStack(Containers):
             )
 
     async def _copy_files(self, container: Container) -> None:
-        """Docker can copy from a container that is stopped, too. The recovery words stay there."""
+        """Copy the clients' files and the cluster file out of a container, and load them.
+
+        This also works if the container is stopped. The custodians' recovery words are not copied.
+        """
         clients, new, cluster = (self.root / x for x in ("clients", "new", "cluster.json"))
         try:
             await run(["docker", "cp", f"{container.id}:{CEREMONY}/clients/.", str(new)])

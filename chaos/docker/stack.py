@@ -27,13 +27,13 @@ WITNESS_FOLDER: Final = "/var/lib/quorumvault-witness"
 LOG_SIZE: Final = "200m"
 """The log of a node must be complete; an hour of chaos writes some megabytes."""
 UP_S: Final = 1200.0
-"""Building the image takes minutes."""
+"""How long starting the stack may take. Building the image takes minutes."""
 DOWN_S: Final = 120.0
 
 
 @dataclass(frozen=True)
 class Place:
-    """What two stacks on one machine must not share."""
+    """The project name, ports and networks of a stack, which no other stack may share."""
 
     project: str
     ports: str
@@ -43,8 +43,10 @@ class Place:
 
 
 CHAOS_PLACE: Final = Place("quorumvault-chaos", "6", "172.28")
-"""Its ports, 61443 and so on, are above Linux' range for outgoing connections (60999) and the ports
-of process clusters; `make up` uses 11443.
+"""The project, ports and networks of a chaos run.
+
+Its ports, such as 61443, are above those that Linux uses for outgoing connections (up to 60999) and
+above those of process clusters. `make up` uses 11443.
 """
 
 
@@ -61,11 +63,11 @@ class Stack(Containers):
     """The containers of one run.
 
     Args:
-        root: an existing folder; gets `run` (of the deployment), `witness` and `logs`.
-        shards: Raft groups.
+        root: an existing folder, in which the folders `run`, `witness` and `logs` are created.
+        shards: the number of shards.
         limit: guesses per registration.
         grace_s: seconds of grace after the last guess.
-        workers: for each seat; by default one.
+        workers: the number of workers of each seat; by default one.
         place: its project, ports and networks.
     """
 
@@ -91,7 +93,7 @@ class Stack(Containers):
         return self.root / "run" / "connection.json"
 
     def witness(self, seat: int) -> Path:
-        """The shares that a node gave."""
+        """Return the path of the witness file, in which the node of this seat logs its shares."""
         return self.root / "witness" / f"node-{seat}" / WITNESS
 
     async def refuse_if_taken(self) -> None:
@@ -133,7 +135,7 @@ class Stack(Containers):
         self._ours = False
 
     def _environment(self) -> dict[str, str]:
-        """For the scripts in deploy/ (see stackctl/settings.py)."""
+        """Return the environment variables that configure the scripts in deploy/ for this stack."""
         return os.environ | {
             "QUORUMVAULT_PROJECT": self.project,
             "QUORUMVAULT_PORTS": self.ports,

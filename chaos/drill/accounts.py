@@ -1,7 +1,8 @@
 """The accounts of a drill: owners, who must keep their keys, and guessers, who must be stopped.
 
-Each repeats a request until a node has answered it, so it knows its exact count of guesses. None
-waits for a lock or relies on the grace period. None touches a key that it did not register.
+Each account's client repeats a request until a node has answered it, so it knows its exact count of
+guesses. No client waits for its account to be locked, relies on the grace period, or touches a key
+that it did not register.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ PASSWORD_BYTES: Final = 32
 MIN_PAUSE_S: Final = 0.1
 MAX_PAUSE_S: Final = 1.0
 ABOUT_THE_TOKEN: Final = frozenset({"token", "forbidden", "sign-in-required"})
-"""A wrong clock or a sign-in limit causes these, so another node or a newer token may succeed."""
+"""The error codes with which a node refuses a token.
+
+A wrong clock or a sign-in limit causes them, so another node or a newer token may succeed.
+"""
 
 
 class ForeignKeyError(Exception):
@@ -54,14 +58,14 @@ class Account(Client, ABC):
 
     @abstractmethod
     async def step(self, progress: float) -> None:
-        """Do one thing; `progress` rises from 0 to 1 during the drill."""
+        """Perform the account's next action. `progress` rises from 0 to 1 during the drill."""
 
     @abstractmethod
     async def check(self) -> None:
-        """Make the final check."""
+        """Check at the end of the drill that the vault has kept this account's key or limit."""
 
     def any_node(self) -> int:
-        """Try the nodes in turn, also those that refuse: they must not answer a guess."""
+        """Cycle through all nodes, even those that refuse, which must not answer a guess."""
         states = self.vault.states
         nodes = {node for node in states if states[node] != "no answer"} or set(states)
         if nodes <= self._tried:
@@ -115,7 +119,9 @@ class Account(Client, ABC):
         if record["state"] != "none":
             raise ForeignKeyError(self.account)
         self.vault.limit = self.expect.limit = record["limit"]
-        self.first = ModelState(record["receipt"]["version"], record["era"])
+        # The answer does not tell whether an earlier key is hidden, and so awaits its purge.
+        self.first = ModelState(record["receipt"]["version"], record["era"], hidden=ModelState())
+        self.awaits_purge = True
 
     async def new_key(self) -> None:
         """Register a random key under a random password."""
@@ -126,23 +132,27 @@ class Account(Client, ABC):
         return self.guess(secrets.token_bytes(PASSWORD_BYTES))
 
     async def delete(self) -> None:
-        """Delete the record. Its era is read for each try, because a lock changes it."""
+        """Delete the record finally. Its era is read for each try, because a lock changes it."""
         self.expect.ended()
         while not self.deleted:
-            era = (await self.look(None)).body["era"]
-            path = f"/v1/record?era={era}"
-            self.deleted = (await self.send(self.any_node(), "delete", "DELETE", path, era=era)).ok
+            self.deleted = await self.erase()
             await asyncio.sleep(0 if self.deleted else MAX_PAUSE_S)
 
 
 @dataclass
 class Owner(Account):
-    """Recovers the key, mistypes the password and changes it, but never uses the last guess."""
+    """A user who recovers the key, mistypes the password, and sometimes registers a new key.
+
+    This user never spends the last guess.
+    """
 
     lost_key: bool = field(init=False, default=False)
 
     async def step(self, progress: float) -> None:  # noqa: ARG002 - an owner has no plan
-        """A key is recovered before it is replaced, so that the new key cannot hide a loss."""
+        """Make a wrong guess, or recover the key and sometimes replace it afterwards.
+
+        The key is recovered before it is replaced, so that the new key cannot hide a loss.
+        """
         draw = self.random.random()
         if draw < 0.25 and self.may_guess:
             await self.answered(self.wrong_guess())
@@ -166,7 +176,7 @@ class Guesser(Account):
     """Spreads its guesses over a part of the drill, and then keeps asking for one more."""
 
     exhausted_at: float = 1.0
-    """The progress at which it makes its last guess."""
+    """The fraction of the drill's duration after which this account makes its last guess."""
     guesses: list[Guess] = field(init=False, default_factory=list)
     """The attempts that were answered."""
 

@@ -62,7 +62,7 @@ def _summary(report: DrillReport) -> str:
 
 
 def as_text(report: DrillReport) -> str:
-    """The page without its chart."""
+    """Return the report as text for the terminal. It is the HTML page without the chart."""
     page = as_page(report)
     lines = [f"{page.verdict.upper()}: {page.summary}", page.about, ""]
     lines += [f"  {each.label:<23}{each.value:<9}{each.note}" for each in page.figures]

@@ -1,4 +1,6 @@
-"""The course of a drill: register, work while the operator injects faults, check, and delete.
+"""Runs a drill, from the registration of its accounts to their deletion.
+
+In between, the accounts make calls while the operator injects faults, and are then checked.
 
 A drill sends only the requests of ordinary clients, for a fixed number of accounts.
 """
@@ -45,10 +47,13 @@ class Watcher(Protocol):
     """Shows a drill while it runs."""
 
     def say(self, text: str) -> None:
-        """A new phase begins."""
+        """Show a message that announces the drill's next phase."""
 
     def tick(self, drill: Drill) -> None:
-        """Called a few times a second, from the end of the registrations to the final checks."""
+        """Update the display of the drill's progress.
+
+        It is called a few times a second, from the end of the registrations to the final checks.
+        """
 
 
 def account_prefix(name: str | None) -> str:
@@ -61,11 +66,11 @@ def account_prefix(name: str | None) -> str:
 
 
 class Drill:
-    """One drill.
+    """One drill against a running vault.
 
     Args:
-        connection: of the vault, with a tenant's key.
-        prefix: from `account_prefix`.
+        connection: the vault's connection file, with a tenant's key.
+        prefix: the prefix of the accounts' names, from `account_prefix`.
         watcher: shows the progress.
         seconds: how long the clients work.
         wait_s: how long the registrations before that may take, and the final checks after it.
@@ -142,7 +147,7 @@ class Drill:
             raise errors.AdminError(f"the vault refused the drill's request: {error}") from error
 
     async def _prepare(self, work: Iterable[Coroutine[Any, Any, None]]) -> None:
-        """Do work without which the drill cannot begin."""
+        """Run the drill's preparations concurrently, and raise an error unless they end in time."""
         tasks = [asyncio.create_task(each) for each in work]
         try:
             if await self._wait(tasks, self._wait_s, preparing=True):
@@ -162,7 +167,10 @@ class Drill:
         )
 
     async def _observe(self) -> tuple[Timeline, int]:
-        """Let the accounts work and then check them; also count the calls before the checks."""
+        """Let the accounts make calls for the drill's duration, and then check them.
+
+        Return the timeline, and the number of calls that were completed before the checks.
+        """
         self._watcher.say(f"Inject your faults now. The drill runs for {self._seconds:g} s.")
         self._began_ns = self.history.now_ns()
         for each in self.accounts:
@@ -189,7 +197,7 @@ class Drill:
         return timeline, calls
 
     async def _read(self, place: int, node: int) -> None:
-        """Read one account after the other at this node."""
+        """Read the drill's accounts at this node in an endless cycle, to see whether it serves."""
         for each in cycle([*self.accounts[place:], *self.accounts[:place]]):
             reader = Client(self.vault, READERS[place], self.history, each.random, each.account)
             with _recording_failure(each):
@@ -197,7 +205,11 @@ class Drill:
             await asyncio.sleep(READ_EVERY_S)
 
     async def _work(self, account: Account) -> None:
-        """An account stops after a wrong answer, so that the final check sees the damage."""
+        """Run one account's steps until the drill ends, and then make its final check.
+
+        The account stops after a wrong answer from the vault, so that the final check sees the
+        damage.
+        """
         pause_s = STEP_S * (account.number - 1) / len(self.accounts)
         with _recording_failure(account):
             while not account.expect.broken and await self._pause(pause_s):
@@ -211,7 +223,7 @@ class Drill:
                 await account.check()
 
     async def _pause(self, seconds: float) -> bool:
-        """Sleep, and return whether the work goes on."""
+        """Sleep for `seconds` or until the drill ends, and return whether it is still running."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._finishing.wait()
@@ -255,7 +267,10 @@ class Drill:
 
 @contextmanager
 def _recording_failure(account: Account) -> Iterator[None]:
-    """A wrong answer ends the work of one account, and the drill goes on to its verdict."""
+    """Record a refusal or an unusable answer as the account's failure, and do not raise it.
+
+    So only this account stops, and the drill still reaches its verdict.
+    """
     try:
         with suppress(RefusedError, ForeignKeyError):  # The account has recorded these.
             yield

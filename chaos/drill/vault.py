@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from quorumvault.connection import ConnectionFile
 
 REQUEST_S: Final = 10.0
-"""A node without a quorum says so within 8 s."""
+"""The time limit of a request. A node without a quorum reports that within 8 s."""
 SLOW_S: Final = 2.0
 MAX_PROBLEM_CHARS: Final = 300
 
@@ -34,7 +34,10 @@ class RunningVault:
         authority = connection.ca_file or connection.arguments["ca_pem"] or ""
         self._transport = open_transport(endpoints, authority, connection.cluster_id)
         self._request_id = f"drill-{secrets.token_hex(8)}"
-        """One for all requests, so that the transport sends a proxy a wrong password only once."""
+        """The id that all requests share.
+
+        The transport then treats them as one call, and so sends a wrong proxy password only once.
+        """
         self._places = {each.node or 0: place for place, each in enumerate(endpoints)}
         self.cluster_id = connection.cluster_id
         self.limit = 0
@@ -47,15 +50,19 @@ class RunningVault:
         self.denying: set[int] = set()
         """The nodes whose last answer refused the token."""
         self._asked_at: dict[int, float] = {}
-        """When the first request was sent to each node since its last reply."""
+        """For each node, when the first request after its last reply was sent."""
 
     def state_now(self, node: int) -> Service | Literal["slow"]:
-        """The state of the last reply, unless a node that was serving keeps clients waiting."""
-        is_late = time.monotonic() - self._asked_at.get(node, math.inf) > SLOW_S
-        return "slow" if is_late and self.states[node] == "serving" else self.states[node]
+        """Return the state that the node's last reply showed.
+
+        Return "slow" instead if the node was serving, but has left a request unanswered for too
+        long.
+        """
+        is_slow = time.monotonic() - self._asked_at.get(node, math.inf) > SLOW_S
+        return "slow" if is_slow and self.states[node] == "serving" else self.states[node]
 
     def overdue(self, began: float, limit_s: float = 0.0) -> bool:  # noqa: ARG002 - see `Nodes`
-        """Never, because the operator decides how long a fault lasts."""
+        """Return False: a drill's clients never give up, since the operator ends the faults."""
         return False
 
     async def request(

@@ -1,4 +1,4 @@
-"""The verdict of a drill, from the answers that its clients got (pure)."""
+"""Computes the verdict of a drill from the answers that its clients got, without any I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ if TYPE_CHECKING:
     from chaos.history import Event
 
 MIN_CALLS: Final = 50
-"""A working vault completes this many in about eight seconds."""
+"""The fewest completed calls that a verdict needs.
+
+A working vault completes this many in about eight seconds.
+"""
 INVISIBLE: Final = (
     "Whether a node gave a key share for a guess that it did not count. Clients see only answers.",
     "Whether all replicas and audit trails agree, and whether the vault's backups can be restored.",

@@ -19,16 +19,20 @@ import signal
 import socket
 import time
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import aiohttp
+import tomlkit
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from chaos.local.python_process import QUORUMVAULT
 from chaos.local.stray import StrayProcess
 from chaos.local.wan import DATA_CENTERS, Wan
 from chaos.local.workers import is_stopped, processes_of, with_workers
+from cluster.levels import UNDO_LEVEL
+from cluster.limits import UNDO_S
 from cluster.membership.cluster_file import NodeEntry, split_address
 from cluster.types import NodeId, Seat
 from quorumvault_admin import connection_file
@@ -129,17 +133,17 @@ class ProcessNode:
 
     @property
     def arguments(self) -> list[str]:
-        """The end of that command, by which its processes can be recognised."""
+        """The last arguments of the node's start command, which identify its processes."""
         return ["node", "run", "--config", str(self.config)]
 
     @property
     def log(self) -> Path:
-        """Its standard error."""
+        """The path of the file that receives the node's standard error."""
         return self.folder / "node.log"
 
     @property
     def witness(self) -> Path:
-        """The shares that it gave, if the cluster was created with witnesses."""
+        """The path of the witness file, in which the node logs its shares if so configured."""
         return self.folder / "witness.jsonl"
 
     @property
@@ -169,14 +173,14 @@ class ProcessNode:
 
     @property
     def restart(self) -> list[str]:
-        """The command with which anybody can start it."""
+        """The command, with its environment, that starts this node from any shell."""
         own = {"SOFTHSM2_CONF": self.environment["SOFTHSM2_CONF"]}
         own |= dict(sorted(self.environment.items() - os.environ.items()))
         return ["env", *(f"{name}={value}" for name, value in own.items()), *self.argv]
 
     @property
     def pids(self) -> list[int]:
-        """Its running workers, the manager first."""
+        """The process ids of the node's running workers, beginning with worker 0."""
         if isinstance(self.process, StrayProcess):
             return self.process.pids
         return [] if self.process is None else processes_of(self.process.pid)
@@ -187,8 +191,8 @@ class ProcessNode:
         return self.running and all(map(is_stopped, self.pids))
 
     def set_workers(self, workers: int) -> None:
-        """Change its configuration for the next start."""
-        self.config.write_text(with_workers(self.config.read_text(), workers))
+        """Set the number of workers with which the node starts next time."""
+        self.config.write_text(with_workers(self.config.read_text("utf-8"), workers), "utf-8")
 
     def use_token_dir(self) -> None:
         """Configure SoftHSM for the node's commands."""
@@ -200,7 +204,7 @@ class ProcessNode:
         self.environment = {**os.environ, "SOFTHSM2_CONF": str(softhsm)}
 
     async def end(self) -> None:
-        """SIGKILL it and wait until it has ended."""
+        """Kill the node's process with SIGKILL, and wait until all its workers have ended."""
         if self.process is not None and self.running:
             with contextlib.suppress(ProcessLookupError):
                 self.process.kill()
@@ -216,13 +220,8 @@ class ProcessNode:
             await asyncio.sleep(POLL_S)
 
     def last_line(self) -> str:
-        """The last line of its log."""
+        """Return the last line of the node's log."""
         return (self.log.read_text(errors="replace").strip().splitlines() or ["(empty log)"])[-1]
-
-
-def _toml(value: Any) -> str:
-    """A string, number or boolean as TOML; JSON escapes are valid there."""
-    return json.dumps(value)
 
 
 async def run(
@@ -270,7 +269,7 @@ class ProcessCluster:
         self.cluster_file: ClusterFile | None = None
         """The cluster file in the operator's directory."""
         self.words: dict[int, tuple[str, ...]] = {}
-        """Seat → the custodians' words."""
+        """The recovery words of each seat's custodians."""
         self._witness = False
         self._settings = ""
         self._workers: Sequence[int] = ()
@@ -281,6 +280,11 @@ class ProcessCluster:
         """A second place for the connection file."""
         self.before_exec: Callable[[], None] | None = None
         """Runs in the process of each new node, before its program starts."""
+        self.amend_configs: Callable[[], None] = lambda: None
+        """A function that is called whenever the nodes' TOML files were rewritten.
+
+        The demo uses it to add its own options.
+        """
         self._written_pids: list[int | None] = []
 
     @classmethod
@@ -293,6 +297,7 @@ class ProcessCluster:
         shards: int = creation.DEFAULT_SHARDS,
         limit: int = creation.DEFAULT_LIMIT,
         grace_s: int = creation.DEFAULT_GRACE_S,
+        undo_s: int = UNDO_S,
         witness: bool = False,
         settings: str = "",
         workers: Sequence[int] = (),
@@ -304,12 +309,13 @@ class ProcessCluster:
             root: an empty or new folder for all files.
             name: the cluster's name.
             wan: lan, europe, world, or none for direct connections.
-            shards: Raft groups.
+            shards: the number of shards.
             limit: guesses per registration.
             grace_s: seconds of grace after the last guess.
+            undo_s: for how many seconds a deletion can be undone.
             witness: let each node log its shares, to check I1.
             settings: TOML appended to every node's configuration.
-            workers: for each seat; by default one.
+            workers: the number of workers of each seat; by default one.
             say: called with progress messages.
 
         Raises:
@@ -317,8 +323,11 @@ class ProcessCluster:
         """
         self = cls(root, name, wan)
         self._workers = workers
+        create = partial(
+            creation.create_cluster, shards=shards, limit=limit, grace_s=grace_s, undo_s=undo_s
+        )
         try:
-            await self._create(shards, limit, grace_s, witness=witness, settings=settings, say=say)
+            await self._create(create, witness=witness, settings=settings, say=say)
         except BaseException:
             await self.stop()
             raise
@@ -326,9 +335,7 @@ class ProcessCluster:
 
     async def _create(
         self,
-        shards: int,
-        limit: int,
-        grace_s: int,
+        create: Callable[..., creation.Created],
         *,
         witness: bool,
         settings: str,
@@ -340,9 +347,7 @@ class ProcessCluster:
         names = DATA_CENTERS["europe" if wan == "none" else wan]
         entries = [self._entry(number, names[number - 1]) for number in range(1, SEATS + 1)]
         say("creating the vault's keys")
-        created = creation.create_cluster(
-            root / "cluster", name=name, nodes=entries, shards=shards, limit=limit, grace_s=grace_s
-        )
+        created = create(root / "cluster", name=name, nodes=entries)
         self.cluster_file = created.cluster
         self.words = {seat: tuple(words) for seat, words in created.shares.items()}
         self._witness, self._settings = witness, settings
@@ -375,13 +380,25 @@ class ProcessCluster:
                 {each.id: (each.seat, "127.0.0.1", split_address(each.peer)[1]) for each in entries}
             )
 
-    def peers_section(self, node: ProcessNode) -> list[str]:
-        """The lines of TOML that lead the node's links through the proxies."""
+    @property
+    def rights(self) -> dict[str, bool]:
+        """The tenant's setting `allow_undo`, if the vault's level supports it.
+
+        Below that level, the vault may have nodes of 0.10.0, which do not know the setting.
+        """
+        file = self.cluster_file
+        return {"allow_undo": True} if file and file.level >= UNDO_LEVEL else {}
+
+    def peers_section(self, node: ProcessNode) -> dict[str, Any]:
+        """Return the `peers` setting that sends the node's links through the WAN proxies.
+
+        A comment in it names the profile of delays.
+        """
         if self.wan is None:
-            return []
+            return {}
         others = (other for other in self.nodes if other != node.id)
-        lines = [f"{other} = {_toml(self.wan.address(node.id, other))}" for other in others]
-        return [f"[peers] # {self.profile}", *lines]
+        peers = {str(other): self.wan.address(node.id, other) for other in others}
+        return {"peers": tomlkit.item(peers).comment(self.profile)}
 
     def _entry(self, number: int, dc: str) -> NodeEntry:
         assert self.ports is not None  # noqa: S101 - set by create just before
@@ -427,41 +444,37 @@ class ProcessCluster:
         module = softhsm_module()
         for node in self.nodes.values():
             self._write_config(node, module)
+        self.amend_configs()
 
     def _write_config(self, node: ProcessNode, module: Path) -> None:
         cluster = self.root / "cluster"
         entry = node.entry
         certificate = cluster / "nodes" / str(node.id)
-        lines = [
-            f"node_id = {node.id}",
-            f"cluster_file = {_toml(str(node.cluster_file))}",
-            f"data_dir = {_toml(str(node.data_dir))}",
-            "[hsm]",
-            f"module = {_toml(str(module))}",
-            f"token_label = {_toml(f'seat-{entry.seat}')}",
-            f"pin_file = {_toml(str(node.folder / 'pin'))}",
-            "[tls]",
-            f"ca_file = {_toml(str(cluster / 'ca.pem'))}",
-            f"cert_file = {_toml(str(certificate / 'cert.pem'))}",
-            f"key_file = {_toml(str(certificate / 'key.pem'))}",
-            "[listen]",
-            f"client = {_toml(entry.client)}",
-            f"peer = {_toml(entry.peer)}",
-            f"admin = {_toml(entry.admin)}",
-            f"ops = {_toml(entry.ops)}",
-        ]
-        lines += self.peers_section(node)
-        lines += [
-            "[limits]",
-            "account_per_minute = 0",
-            "[[tenants]]",
-            'iss = "demo"',
-            'alg = "EdDSA"',
-            f"public_key_file = {_toml(str(self.root / 'tenant' / 'public.pem'))}",
-        ]
+        key = self.root / "tenant" / "public.pem"
+        settings = {
+            "node_id": node.id,
+            "cluster_file": str(node.cluster_file),
+            "data_dir": str(node.data_dir),
+            "hsm": {
+                "module": str(module),
+                "token_label": f"seat-{entry.seat}",
+                "pin_file": str(node.folder / "pin"),
+            },
+            "tls": {
+                "ca_file": str(cluster / "ca.pem"),
+                "cert_file": str(certificate / "cert.pem"),
+                "key_file": str(certificate / "key.pem"),
+            },
+            "listen": {name: getattr(entry, name) for name in ("client", "peer", "admin", "ops")},
+            **self.peers_section(node),
+            "limits": {"account_per_minute": 0},
+            "tenants": [
+                {"iss": "demo", "alg": "EdDSA", "public_key_file": str(key), **self.rights}
+            ],
+        }
         if self._witness:
-            lines += ["[witness]", f"file = {_toml(str(node.witness))}"]
-        node.config.write_text("\n".join(lines) + "\n" + self._settings)
+            settings["witness"] = {"file": str(node.witness)}
+        node.config.write_text(tomlkit.dumps(settings) + self._settings, "utf-8")
         if self._workers:
             node.set_workers(self._workers[entry.seat - 1])
 
@@ -608,7 +621,10 @@ class ProcessCluster:
         return f"node {node.id} ended with exit code {code}: {self._last_line(node)}"
 
     def _last_line(self, node: ProcessNode) -> str:
-        """The end of a node's log. Errors quote it, because a temporary vault's log is deleted."""
+        """Return the last line of a node's log, and the log's path, for an error message.
+
+        Errors quote the line because the logs of a temporary vault are deleted.
+        """
         return f"{node.last_line()} (log: {node.log})"
 
     def signal(self, number: int, what: signal.Signals) -> None:

@@ -45,7 +45,10 @@ async def _relay(
     address: str,
     tls: ssl.SSLContext,
 ) -> None:
-    """If the node is stopped, the browser sees a closed connection."""
+    """Copy bytes in both directions between a browser and a node.
+
+    If the node is stopped, the browser sees a closed connection.
+    """
     with contextlib.closing(to_browser), contextlib.suppress(OSError):
         from_node, to_node = await asyncio.open_connection(*split_address(address), ssl=tls)
         await asyncio.gather(copy_stream(from_browser, to_node), copy_stream(from_node, to_browser))

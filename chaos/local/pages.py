@@ -70,7 +70,10 @@ def _clients(config: str) -> dict[str, Any]:
 
 @contextlib.asynccontextmanager
 async def page_connection(cluster: ProcessCluster) -> AsyncIterator[dict[str, Any]]:
-    """Yield the connection file for a page, whose URLs are forwarders until the block ends."""
+    """Yield the connection file for a web page.
+
+    Its URLs lead to forwarders, which run until the `with` block ends.
+    """
     content = app_file.content(cluster.connection_file, allow_missing_pins=True)
     tls = trusting(content.pop("ca_pem"))
     async with contextlib.AsyncExitStack() as stack:
@@ -100,7 +103,7 @@ def origin_of(listener: socket.socket) -> str:
 
 @contextlib.asynccontextmanager
 async def serving(app: web.Application, listener: socket.socket) -> AsyncIterator[None]:
-    """Serve the application until the block ends."""
+    """Serve the application until the `with` block ends."""
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=1)
     await runner.setup()
     try:
@@ -111,7 +114,10 @@ async def serving(app: web.Application, listener: socket.socket) -> AsyncIterato
 
 
 def check_host(request: web.Request, own_origin: str) -> None:
-    """Refuse another name for this server, since any site can point its name at 127.0.0.1."""
+    """Refuse a request whose Host header names another server.
+
+    This prevents DNS rebinding, since any site can point its own name at 127.0.0.1.
+    """
     if f"http://{request.headers.get('Host')}" != own_origin:
         raise web.HTTPMisdirectedRequest(text=f"Use {own_origin} instead.\n")
 
@@ -119,8 +125,9 @@ def check_host(request: web.Request, own_origin: str) -> None:
 def check_sender(request: web.Request, own_origin: str, origins: Sequence[str]) -> None:
     """Refuse a request unless a page of these origins has sent it.
 
-    Browsers set both headers, and no page can change them. They leave out Origin when a page reads
-    from its own server, and when it only embeds or links to another one.
+    This relies on the headers Origin and Sec-Fetch-Site, which browsers set and no page can change.
+    Browsers leave out Origin when a page reads from its own server, and when it only embeds or
+    links to another one.
     """
     is_own = request.headers.get("Sec-Fetch-Site", "none") in {"same-origin", "none"}
     if request.headers.get("Origin", own_origin if is_own else None) not in origins:

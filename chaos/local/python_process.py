@@ -23,9 +23,10 @@ _SAFE_PATH: Final = "PYTHONSAFEPATH"
 
 @contextlib.contextmanager
 def spawn_context() -> Iterator[SpawnContext]:
-    """A context of `multiprocessing`, for processes that are started inside this block.
+    """Yield a `multiprocessing` context whose processes do not import from the working folder.
 
-    `multiprocessing` takes no options for the interpreter, so the environment carries `-P`.
+    The processes must be started inside the `with` block. `multiprocessing` cannot pass the option
+    `-P` to the interpreter, so the equivalent environment variable is set meanwhile.
     """
     before = os.environ.get(_SAFE_PATH)
     os.environ[_SAFE_PATH] = "1"

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import re
 import socket
-import tomllib
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
+
+import tomlkit
+from tomlkit.exceptions import TOMLKitError
 
 from chaos.local.cluster import (
     POLL_S,
@@ -47,7 +48,9 @@ class FolderConflictError(ClusterError):
 async def reopen(
     root: Path, file: ClusterFile, *, wan: str | None, witness: bool, say: Callable[[str], None]
 ) -> ProcessCluster:
-    """Prepare the cluster of `file` for `start`; without `wan`, its distances stay.
+    """Prepare the existing cluster that `file` describes, so that it can be started.
+
+    If `wan` is None, the cluster keeps the simulated network delays of its last run.
 
     Raises:
         FolderConflictError, InputError: no file was changed.
@@ -80,20 +83,35 @@ async def reopen(
 
 
 def _moved_config(node: ProcessNode) -> str:
-    """The node's TOML text with paths in the present folder: a copy must not use the original."""
+    """Return the node's TOML text, with its paths changed to the cluster's present folder.
+
+    Otherwise a copied cluster would use the files of the original.
+    """
     text = read_text(node.config, "configuration")
     try:
-        data_dir = Path(tomllib.loads(text)["data_dir"])
-    except (tomllib.TOMLDecodeError, KeyError, TypeError) as error:
+        settings = tomlkit.parse(text)
+        data_dir = Path(settings.unwrap()["data_dir"])
+    except (TOMLKitError, KeyError, TypeError) as error:
         raise InputError(f"configuration {node.config} is invalid ({error}); correct it") from error
-    if data_dir.parts[-2:] != node.data_dir.parts[-2:]:  # the user's own choice
-        return text
-    old, new = (json.dumps(f"{each.parents[1]}/")[:-1] for each in (data_dir, node.data_dir))
-    return text.replace(old, new)
+    if data_dir.parts[-2:] == node.data_dir.parts[-2:]:  # otherwise it is the user's own choice
+        _move_paths(settings, f"{data_dir.parents[1]}/", f"{node.data_dir.parents[1]}/")
+    return settings.as_string()
+
+
+def _move_paths(values: Any, old: str, new: str) -> None:
+    for key, value in list(values.items() if isinstance(values, dict) else enumerate(values)):
+        if isinstance(value, dict | list):
+            _move_paths(value, old, new)
+        elif isinstance(value, str) and value.startswith(old):
+            values[key] = new + value.removeprefix(old)
 
 
 def _profile(node: ProcessNode, config: str) -> str:
-    """The distances of the last run; the first run named the data centers after them."""
+    """Return the WAN profile that the cluster's last run used.
+
+    If the node's configuration does not name it, it follows from the names of the data centers,
+    which the first run took from its profile.
+    """
     peers = _PEERS.search(config)
     if peers is None:
         return "none"
@@ -106,17 +124,25 @@ def _profile(node: ProcessNode, config: str) -> str:
 
 
 def _write_config(cluster: ProcessCluster, node: ProcessNode, text: str, *, witness: bool) -> None:
-    lines = [_PEERS.sub("", text).rstrip("\n")]
-    if witness and "witness" not in tomllib.loads(text):
-        lines += ["[witness]", f"file = {json.dumps(str(node.witness))}"]
-    lines += cluster.peers_section(node)
-    replace_file(node.config, "\n".join([*lines, ""]).encode(), 0o644)
+    # Deleting the table with tomlkit would also delete the user's comments after it.
+    settings = tomlkit.parse(_PEERS.sub("", text))
+    if witness:
+        settings.setdefault("witness", {"file": str(node.witness)})
+    settings.update(cluster.peers_section(node))
+    for tenant in settings.get("tenants", ()):
+        if isinstance(tenant, dict) and tenant.get("iss") == "demo" and "allow_undo" not in tenant:
+            tenant.update(cluster.rights)
+    replace_file(node.config, settings.as_string().encode(), 0o644)
 
 
 async def _take_ports(
     root: Path, nodes: list[ProcessNode], say: Callable[[str], None]
 ) -> PortBlock:
-    """A running cluster holds the first port of its block; without it, nodes are orphans."""
+    """Reserve the cluster's block of ports, and kill nodes that an earlier run left behind.
+
+    A running cluster holds the first port of its block. If that port is free, any node that still
+    runs is such an orphan.
+    """
     base = split_address(nodes[0].entry.client)[1] // PORT_BLOCK * PORT_BLOCK
     guard = _listen(root, base)
     try:
@@ -132,7 +158,7 @@ async def _take_ports(
 
 
 def _kill_orphan(node: ProcessNode) -> bool:
-    """Kill the process that still runs this very node; returns whether there was one."""
+    """Kill the process that still runs this node, and return whether there was one."""
     orphan = StrayProcess.find(node.arguments)
     if orphan is None:
         return False

@@ -1,4 +1,7 @@
-"""The processes of a node that somebody has started by hand, as with the file's `restart`."""
+"""Finds and controls the processes of a node that somebody has started by hand.
+
+The connection file has the command for that in its field `restart`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ _STARTED: Final = 19
 
 
 class StrayProcess:
-    """Stands for `asyncio.subprocess.Process`. Only the node's parent learns its exit code."""
+    """A node's process that we did not start, with the interface of an asyncio process.
+
+    Its exit code is unknown, because only its parent learns that.
+    """
 
     def __init__(self, pid: int, arguments: Sequence[str]) -> None:
         self.pid = pid
@@ -41,13 +47,16 @@ class StrayProcess:
 
     @property
     def pids(self) -> list[int]:
-        """Its running workers. After its end, those of a newer node do not count."""
+        """The process ids of the node's running workers.
+
+        Once this process has ended, the workers of a later start of the node are not included.
+        """
         if self.returncode is None:
             self._workers = _processes_with(self._arguments)
         return [pid for pid in self._workers if not has_ended(pid)]
 
     def send_signal(self, number: int) -> None:
-        """Raises ProcessLookupError."""
+        """Send a signal to the process if it still runs; may raise ProcessLookupError."""
         if self.pid in self.pids:  # This also notes the workers, which may outlive it.
             os.kill(self.pid, number)
 
@@ -74,7 +83,10 @@ def _processes_with(arguments: Sequence[str]) -> list[int]:
 
 
 def _runs(pid: int, arguments: Sequence[str]) -> bool:
-    """Wrappers such as `timeout` do not count, and neither do the processes of other users."""
+    """Whether the process is Python, and its command line ends with these arguments.
+
+    Wrappers such as `timeout` do not count, and neither do the processes of other users.
+    """
     try:
         argv = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).rstrip("\0").split("\0")
         if argv[-len(arguments) :] != list(arguments) or "python" not in Path(argv[0]).name:

@@ -2,7 +2,7 @@
 
 The link from node A to node B goes through proxy (A, B), which delays bytes by half the round-trip
 time in each direction and keeps their order. A cut holds bytes instead of dropping them, as packet
-loss under TCP does: after healing they arrive late, unless a node gave up. A one-way cut holds the
+loss under TCP does: after healing they still arrive, unless a node gave up. A one-way cut holds the
 bytes from A to B on *both* proxies of the pair.
 
 The proxies use loopback addresses, except in a container (`chaos.wan_service`).
@@ -68,13 +68,19 @@ class _Flow(asyncio.Protocol):
     twin: _Flow | None = None
     transport: asyncio.Transport | None = None
     held: deque[tuple[float, bytes]] = field(default_factory=deque)
-    """Bytes with the time of their arrival. A change of the link's delay affects them too."""
+    """The bytes that wait to be forwarded, with the times at which they arrived.
+
+    So a change of the link's delay also applies to bytes that already wait.
+    """
     held_bytes: int = 0
     timer: asyncio.TimerHandle | None = None
     ended: bool = False
     accepted_at: float = -math.inf
-    """No byte leaves until a round trip later. Python 3.11.2 ignores the pause in
-    `connection_made` (gh-103607)."""
+    """When the proxy accepted the connection.
+
+    It forwards nothing until one round trip later, which imitates the TCP handshake. Pausing the
+    socket is not enough, because Python 3.11.2 ignores a pause in `connection_made` (gh-103607).
+    """
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         if not isinstance(transport, asyncio.Transport):
@@ -86,14 +92,14 @@ class _Flow(asyncio.Protocol):
             self.accepted_at = self.proxy.loop.time()
             self.proxy.dial(self)
         else:
-            self.twin.release()
+            self.twin.forward_due()
 
     def data_received(self, data: bytes) -> None:
         self.held.append((self.proxy.loop.time(), data))
         self.held_bytes += len(data)
         if self.held_bytes > MAX_HELD_BYTES and self.transport is not None:
             self.transport.pause_reading()
-        self.release()
+        self.forward_due()
 
     def eof_received(self) -> bool:
         return False
@@ -103,10 +109,10 @@ class _Flow(asyncio.Protocol):
         self.proxy.flows.discard(self)
         if self.timer is not None and not self.held:
             self.timer.cancel()
-        self.release()
+        self.forward_due()
 
-    def release(self) -> None:
-        """Write everything that is due, unless this direction is cut."""
+    def forward_due(self) -> None:
+        """Forward the waiting bytes whose delay has passed, unless this direction is cut."""
         if self.timer is not None:
             self.timer.cancel()
             self.timer = None
@@ -120,7 +126,7 @@ class _Flow(asyncio.Protocol):
             if not target.is_closing():
                 target.write(data)
         if self.held:
-            self.timer = self.proxy.loop.call_at(self._next_due(), self.release)
+            self.timer = self.proxy.loop.call_at(self._next_due(), self.forward_due)
         elif self.ended:
             target.close()
         if (
@@ -239,7 +245,7 @@ class Wan:
         return f"{self.host}:{self.proxies[source, target].port}"
 
     def succeed(self, old: int, new: int) -> None:
-        """Give the peer address of `old` to `new`."""
+        """Hand the proxies of node `old` to its replacement `new`, and end the cuts of `old`."""
         for pair, proxy in list(self.proxies.items()):
             if old in pair:
                 del self.proxies[pair]
@@ -287,7 +293,7 @@ class Wan:
                 low_ms, high_ms = bounds_ms
                 delay_s = (low_ms + (high_ms - low_ms) * (number * 7 % (last + 1)) / last) / 1000
             proxy.delay_s = max(delay_s, *(least_ms.get(each, 0) / 1000 for each in pair))
-        self._release_all()
+        self._forward_all_due()
 
     def heal(self) -> None:
         """End every cut; held bytes continue."""
@@ -296,14 +302,14 @@ class Wan:
     def set_cuts(self, cuts: Iterable[tuple[int, int]]) -> None:
         """Hold the bytes of exactly these directions; those of the others continue."""
         self._cuts = set(cuts)
-        self._release_all()
+        self._forward_all_due()
 
-    def _release_all(self) -> None:
+    def _forward_all_due(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
         for proxy in self.proxies.values():
             for flow in list(proxy.flows):
-                flow.release()
+                flow.forward_due()
 
     def reset(self, node: int) -> int:
         """Reset every connection of a node; returns their number."""

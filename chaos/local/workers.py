@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import os
-import re
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+
+import tomlkit
 
 from cluster.workers import MAX_WORKERS
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.processes import process_ids
 
-_SETTING: Final = re.compile(r"^[ \t]*workers[ \t]*=.*\n", re.MULTILINE)
-
 
 def parse_workers(text: str, shards: int, seats: int = 5) -> tuple[int, ...]:
-    """The number for each seat, from `4` or `1,2,3,1,2`; raises InputError."""
+    """Parse the number of workers for each seat from `4` or `1,2,3,1,2`; raises InputError."""
     most = min(shards, MAX_WORKERS)
     parts = [part.strip() for part in text.split(",")]
     if len(parts) not in (1, seats) or set(parts) - set(map(str, range(1, most + 1))):
@@ -28,12 +26,14 @@ def parse_workers(text: str, shards: int, seats: int = 5) -> tuple[int, ...]:
 
 
 def with_workers(config: str, workers: int) -> str:
-    """The text of a node.toml with this number; 1 is left out, for releases that lack the key."""
-    return (f"workers = {workers}\n" if workers > 1 else "") + _SETTING.sub("", config)
+    """Return the node.toml text `config`, with its number of workers set to `workers`."""
+    settings = tomlkit.parse(config)
+    settings["workers"] = workers
+    return settings.as_string()
 
 
 def processes_of(group: int) -> list[int]:
-    """The running processes of a node that leads this process group; the manager first."""
+    """Return the running processes in a node's process group, beginning with worker 0."""
     found = []
     for pid in process_ids():
         with suppress(OSError):  # it has ended
@@ -43,7 +43,10 @@ def processes_of(group: int) -> list[int]:
 
 
 def has_ended(pid: int) -> bool:
-    """A process keeps its files and ports until its last thread has ended."""
+    """Whether a process and all its threads have ended.
+
+    A process keeps its files and ports until its last thread has ended.
+    """
     status = _status(pid)
     return not status or (b"\nState:\tZ" in status and b"\nThreads:\t1\n" in status)
 

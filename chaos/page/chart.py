@@ -19,7 +19,10 @@ if TYPE_CHECKING:
     from chaos.timeline import Timeline, Wait
 
 LAYOUTS: Final = {"narrow": 180, "wide": 740}
-"""The least width of the time axis in each layout of style.css. Each has the labels that fit it."""
+"""The least width of the time axis, in pixels, in each layout of style.css.
+
+The chart has a separate set of labels for each layout.
+"""
 ROW: Final = 28
 BAR: Final = 22
 DECADE: Final = 34
@@ -121,7 +124,7 @@ class _Chart:
                     yield _text(self._x(at_ms), y + 5, ranges(sorted(nodes)), f"nodes {layout}")
 
     def _groups(self, marks: Sequence[Mark], width: int) -> list[tuple[int, set[int]]]:
-        """The time and the nodes of each label. Marks share a label if two would overlap."""
+        """Group the marks whose labels would overlap, and return each group's time and nodes."""
         groups: list[tuple[int, set[int]]] = []
         free_from = -math.inf
         for each in marks:
@@ -146,7 +149,10 @@ class _Chart:
                 yield self._bar(span, y, span.state)
 
     def _bar(self, span: Span, y: int, state: str) -> str:
-        """A box with as much of its label as fits, so that no meaning depends on colour alone."""
+        """Draw a box for a period of one state, with as much of its label as fits.
+
+        The label is there so that no meaning depends on colour alone.
+        """
         kind, middle = state.replace(" ", "-"), self._x((span.begin_ms + span.end_ms) / 2)
         labels = () if state == "serving" else (f"{state}, {duration(span.length_ms)}", state)
         parts = [f"<title>{_period(span, state)}</title>", self._box(span, y, BAR, kind)]
@@ -161,7 +167,10 @@ class _Chart:
         return f'<rect class="{kind}" x="{x}" y="{y}" width="{width:.2%}" height="{height}"/>'
 
     def _calls(self) -> Iterator[str]:
-        """Dots in the same place are drawn once, which limits the size of a long run's file."""
+        """Yield an SVG dot for each call.
+
+        Dots in the same place are drawn once, which limits the size of a long run's file.
+        """
         for kind, column, y in sorted(set(map(self._dot, self._timeline.calls))):
             x, radius = column / DOT_COLUMNS, 2.5 if kind == "first" else 4
             yield f'<circle class="{kind}" cx="{x:.2%}" cy="{y}" r="{radius}"/>'

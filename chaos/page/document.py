@@ -65,7 +65,7 @@ class Page:
 
 
 def service_figures(timeline: Timeline) -> tuple[Figure, Figure]:
-    """The outages and the calls."""
+    """Return the report's two figures on service: the outages, and the completed calls."""
     down, waits = [each.length_ms for each in timeline.outages], timeline.waits_ms
     outages = Figure("Outages", "None", "At least three nodes kept serving", "ok")
     if down:

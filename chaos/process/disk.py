@@ -25,19 +25,27 @@ PAGE_BYTES: Final = 4096
 BRANCH, LEAF = 1, 2
 """Kinds of LMDB pages."""
 SIZE_BYTES: Final = 128 * 1024 * 1024
-"""A hundred times what a short run writes, with room for snapshots."""
+"""The size of a node's file system.
+
+It is a hundred times what a short run writes, and has room for snapshots.
+"""
 BALLAST: Final = "ballast"
 _SHUT_DOWN, _WITHOUT_FLUSH = 0x8004_587D, struct.pack("I", 2)
 """EXT4_IOC_SHUTDOWN and EXT4_GOING_FLAGS_NOLOGFLUSH, from linux/ext4.h."""
 CHUNK_BYTES: Final = 1024 * 1024
 FILL_PAUSE_S: Final = 0.02
-"""Pause between two chunks: at most 50 MiB are written in a second."""
+"""The pause between two chunks while the disk is filled. It limits the rate to 50 MiB a second."""
 RESERVE_PAUSE_S: Final = 0.4
-"""The pause within the reserve that a node needs to finish its batches. At the first rate, a real
-disk's reserve lasts 5 s, but the 5 MiB of this one would last 0.1 s, which a busy node can miss."""
+"""The pause between two chunks once only the node's reserve of space is left.
+
+A node needs time to notice that, and to finish its batches. With `FILL_PAUSE_S`, a real disk's
+reserve would last 5 s, but the 5 MiB of this disk would last only 0.1 s, which a busy node can
+miss.
+"""
 STORE_FILE: Final = Path("store") / "data.mdb"
 HEADER: Final = struct.Struct("<10xHHH")
-"""The parts of an LMDB page header that are read: flags, and the bounds of the page's gap."""
+"""The fields of an LMDB page header that are read: the flags, and the bounds of the unused gap
+within the page."""
 
 
 def why_no_mount() -> str | None:
@@ -87,9 +95,9 @@ class NodeDisk:
         self._mount(self.path, "tmpfs", f"size={SIZE_BYTES},mode=0700", "quorumvault-chaos")
 
     def mount_with_token(self, token_dir: Path, *, for_power_cuts: bool) -> None:
-        """Move the token and the still empty directory to one new file system; raises OSError.
+        """Move the HSM token and the empty data directory to one new file system.
 
-        Links take their places, so the node's settings stay.
+        Symbolic links take their places, so the node's settings stay valid. It raises OSError.
         """
         place = self.path.with_name("disk")
         if for_power_cuts:
@@ -110,7 +118,10 @@ class NodeDisk:
         self._mounted = place
 
     def unmount(self) -> None:
-        """Unmount it, which deletes the data but keeps the token; a second call does nothing."""
+        """Unmount the node's file system, which deletes its data but keeps its HSM token.
+
+        A second call does nothing.
+        """
         if self._mounted is None:
             return
         try:
@@ -148,7 +159,10 @@ class NodeDisk:
         self._mount(place, "ext4", "loop", str(self._device))
 
     def fill(self) -> int:
-        """Write a file until the disk is full, slowly enough for a node; returns its size."""
+        """Write a file until the disk is full, and return the file's size.
+
+        It writes slowly, so that the node can notice that space is running out.
+        """
         descriptor = os.open(self.path / BALLAST, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         size = CHUNK_BYTES
         try:
@@ -177,7 +191,7 @@ class NodeDisk:
 
     @property
     def exchanged(self) -> bool:
-        """Whether the directory has changed contents, while the right ones are in `aside`."""
+        """Whether the directory holds old or damaged contents, and `aside` the original ones."""
         return self._right.exists()
 
     def copy(self) -> None:
@@ -186,16 +200,17 @@ class NodeDisk:
         _copy(self.path, self._image)
 
     def use_copy(self) -> None:
-        """Replace the contents by the copy, and move the right ones to `aside`."""
+        """Replace the directory's contents with the copy, and move the originals to `aside`."""
         self._set_aside()
         _empty(self.path)
         _copy(self._image, self.path)
         self._sync()
 
     def flip(self, where: float) -> str:
-        """Change one bit of the stores, at `where` (0 to 1) of their length; describes it.
+        """Flip one bit in the node's stores, and return a description of its place.
 
-        Gaps within pages are skipped, because nothing reads them; free pages are not.
+        `where` is the position, from 0 to 1. The unused gap within a page is skipped, because
+        nothing reads it. Free pages are not skipped.
         """
         self._set_aside()
         files = data_files(self.path)
@@ -212,14 +227,14 @@ class NodeDisk:
         return place if len(files) == 1 else f"{place} of worker {index}"
 
     def restore_original(self) -> None:
-        """Restore the right contents."""
+        """Put back the original contents of the data directory, in place of old or damaged ones."""
         _empty(self.path)
         _copy(self._right, self.path)
         self._sync()
         shutil.rmtree(self._right)
 
     def _sync(self) -> None:
-        """A later power cut must not undo what the test itself has put on the disk."""
+        """Sync the file system, so that a later power cut cannot undo the test's own writes."""
         if self._mounted is not None:
             _run("sync", "--file-system", str(self._mounted))
 
@@ -234,7 +249,7 @@ class NodeDisk:
 
 
 def _beyond_gap(file: Path, at: int) -> int:
-    """The position `at`, or the end of the gap in a page if it is in one."""
+    """Return the position `at`, or the end of the unused gap of an LMDB page if it is in one."""
     page, byte = divmod(at, PAGE_BYTES)
     with file.open("rb") as opened:
         opened.seek(page * PAGE_BYTES)

@@ -23,7 +23,7 @@ REFUSAL_S: Final = 60.0
 
 async def to_space(nodes: Nodes, fault: f.DiskFull | f.DiskFreed) -> str:
     """Fill or free a disk."""
-    async with nodes.disk_turns[fault.node]:
+    async with nodes.disk_locks[fault.node]:
         node = nodes.member(fault, fault.node)
         if isinstance(fault, f.DiskFull):
             full = nodes.faults.add(fault)  # The node may exit before the last byte is written.
@@ -32,7 +32,7 @@ async def to_space(nodes: Nodes, fault: f.DiskFull | f.DiskFreed) -> str:
             return f"filled with {size >> 20} MiB"
         await asyncio.to_thread(nodes.preparation.disks[node.id].free)
         nodes.faults.add(fault)
-    async with nodes.turns[node.id]:
+    async with nodes.process_locks[node.id]:
         if node.running:
             return "space freed, the process was still running"
         return f"space freed, {await nodes.start_node(node.id)}"
@@ -41,7 +41,10 @@ async def to_space(nodes: Nodes, fault: f.DiskFull | f.DiskFreed) -> str:
 async def to_contents(
     nodes: Nodes, fault: f.PowerCut | f.DiskCopied | f.DiskRestored | f.ByteFlipped
 ) -> str:
-    """Act on what a disk holds. The caller has both turns of the node."""
+    """Apply a fault to the contents of a node's disk.
+
+    The caller holds both the node's process lock and its disk lock.
+    """
     node = nodes.member(fault, fault.node).id
     match fault:
         case f.PowerCut():
@@ -90,7 +93,10 @@ async def _old_disk(nodes: Nodes, fault: f.DiskRestored) -> str:
 
 
 async def _start_on_changed_disk(nodes: Nodes, node: int, change: Injected) -> str:
-    """Start a node on a changed disk; it must refuse it, unless the change has no effect."""
+    """Start a node on an old or damaged disk, and describe what it does.
+
+    The node must refuse the disk, unless the change has no effect.
+    """
     await nodes.spawn(node)
     ready = asyncio.create_task(nodes.cluster.until_ready([node], REFUSAL_S, CLIENT_CHECKS))
     code = await _ended_or_ready(nodes, node, ready)

@@ -15,13 +15,19 @@ from pathlib import Path
 from typing import Final, Literal
 
 Call = Literal["write", "sync"]
-"""write: write, pwrite, writev, pwritev. sync: fsync, fdatasync, msync."""
+"""The group of system calls that a rule affects.
+
+"write" stands for write, pwrite, writev and pwritev, and "sync" for fsync, fdatasync and msync.
+"""
 
 FOREVER: Final = 0xFFFF_FFFF
 SOURCE: Final = Path(__file__).with_name("disk_shim.c")
 HEADER: Final = SOURCE.with_name("node_library.h")
 _RULE: Final = struct.Struct("<IIII")
-"""error, left, delay_us, hits; must match `struct rule` in disk_shim.c."""
+"""The layout of a rule, which must match `struct rule` in disk_shim.c.
+
+Its fields are `error`, `left`, `delay_us` and `hits`.
+"""
 _AT: Final[dict[Call, int]] = {"write": 0, "sync": _RULE.size}
 _LEFT: Final = struct.Struct("<I")
 _LEFT_AT: Final = 4
@@ -60,13 +66,13 @@ def build(folder: Path, source: Path = SOURCE) -> Path:
 
 
 class DiskShim:
-    """The rules for one process; `close` it at the end.
+    """The rules that delay or fail the disk calls of one process. Call `close` at the end.
 
     Args:
         library: the path from `build`.
         rules: the rules file; it is created without rules.
-        below: only files in this directory, and in `below`-N of N workers, are affected. A `*`
-            in it stands for any folder.
+        below: only files in this directory are affected, and those in `below`-N, which a node
+            with N workers uses. A `*` in the path stands for any folder.
     """
 
     def __init__(self, library: Path, rules: Path, below: Path) -> None:
@@ -89,7 +95,7 @@ class DiskShim:
     def set(
         self, call: Call, *, error: int = 0, times: int = FOREVER, delay_s: float = 0.0
     ) -> None:
-        """Delay the next `times` calls and let them fail with errno `error` (0: succeed)."""
+        """Delay the next `times` calls, and let them fail with the errno `error` unless it is 0."""
         at = _AT[call]
         # `left` enables the rule, so it is written last.
         self._left(at, 0)

@@ -21,7 +21,7 @@ from chaos.driver import (
     DriverError,
     FaultRefusedError,
     NodePausedError,
-    in_turn,
+    lock_after_healing,
     refuse_unless_supported,
     tag,
     unsupported,
@@ -51,12 +51,12 @@ class ProcessDriver:
     Args:
         root: an empty or new folder for all files.
         wan: lan, europe, world, or none, which excludes network faults.
-        shards: Raft groups.
+        shards: the number of shards.
         limit: guesses per registration.
         grace_s: seconds of grace after the last guess.
-        workers: for each seat; by default one.
+        workers: the number of workers of each seat; by default one.
         kinds: names of the faults to prepare for; None: all supported ones.
-        whole_nodes: let `Kill` end the whole node. Otherwise it kills each worker in turn.
+        whole_nodes: let `Kill` end the whole node. Otherwise each `Kill` ends the next worker.
         say: called with progress messages.
     """
 
@@ -162,7 +162,7 @@ class ProcessDriver:
             raise DriverError(str(error)) from error
 
     def _confirm_libraries(self, number: int) -> None:
-        """From now on, refuse the faults whose library this node has started without."""
+        """Mark as unsupported the faults that need a library which this node has not loaded."""
         self.impossible = {**unsupported(self._preparation.not_loaded(number)), **self.impossible}
 
     async def stop(self) -> None:
@@ -246,23 +246,28 @@ class ProcessDriver:
             case f.ClockJump() | f.ClockDrift() | f.ClockStrobe():
                 return await surroundings.to_clock(nodes, fault)
             case f.HsmGone() | f.HsmBack():
-                async with in_turn(nodes.turns[fault.node]):  # A power cut unmounts the token.
+                async with lock_after_healing(
+                    nodes.process_locks[fault.node]
+                ):  # A power cut unmounts the token.
                     return surroundings.to_token(nodes, fault)
             case f.Drain() | f.Undrain() | f.Transfer():
                 return await self._operator.do(fault)
             case f.RestartLoop(node):
                 restart = partial(nodes.restart, fault)
-                return await self.faults.restart_loop(fault, nodes.turns[node], restart)
+                return await self.faults.restart_loop(fault, nodes.process_locks[node], restart)
             case f.Kill() | f.Start() | f.Stop() | f.Pause() | f.Resume() | f.DiskFails():
-                async with in_turn(nodes.turns[fault.node]):
+                async with lock_after_healing(nodes.process_locks[fault.node]):
                     return await nodes.apply(fault)
             case f.DiskFull() | f.DiskFreed():
                 return await disk_faults.to_space(nodes, fault)
             case f.PowerCut() | f.DiskCopied() | f.DiskRestored() | f.ByteFlipped():
-                async with in_turn(nodes.turns[fault.node]), nodes.disk_turns[fault.node]:
+                async with (
+                    lock_after_healing(nodes.process_locks[fault.node]),
+                    nodes.disk_locks[fault.node],
+                ):
                     return await disk_faults.to_contents(nodes, fault)
             case f.Replace(node):
-                async with in_turn(nodes.turns[node]), nodes.disk_turns[node]:
+                async with lock_after_healing(nodes.process_locks[node]), nodes.disk_locks[node]:
                     old = nodes.member(fault, node)
                     with self.faults.playing(fault):
                         return await self._new_nodes.replace(old.id)
@@ -275,18 +280,18 @@ class ProcessDriver:
         await surroundings.set_links(self._nodes)
         self._preparation.reset()
         members = self.nodes
-        # One node's turn may last until the others are healed, as during its replacement.
+        # One node's lock may be held until the others are healed, as during its replacement.
         were_started = await asyncio.gather(*map(self._heal_node, members))
         started = list(itertools.compress(members, were_started))
         lost = f"; the nodes {list(self._nodes.lost)} must be replaced" if self._nodes.lost else ""
         return (f"started the nodes {started}" if started else "no node was started") + lost
 
     async def _heal_node(self, number: int) -> bool:
-        """Returns whether the node was started."""
-        async with self._nodes.turns[number], self._nodes.disk_turns[number]:
+        """End the faults of one node, and return whether it had to be started."""
+        async with self._nodes.process_locks[number], self._nodes.disk_locks[number]:
             if number not in self.cluster.nodes or number in self._nodes.lost:
                 return False
-            # A fault may have waited for its turn since before the healing.
+            # A fault may have waited for the lock since before the healing.
             self.faults.end_of_node(number, Lasts.UNTIL_START, Lasts.UNTIL_EXIT)
             self.faults.end_of_kind(f.DiskFull, number)
             surroundings.hsm_back(self._nodes, number)

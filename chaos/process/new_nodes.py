@@ -1,4 +1,7 @@
-"""The fault `replace`, while other faults last. `chaos.process.replacement` has its commands."""
+"""Applies the fault `replace`, even while other faults are in force.
+
+`chaos.process.replacement` runs the operator's commands for it.
+"""
 
 from __future__ import annotations
 
@@ -44,14 +47,14 @@ class NewNodes:
         """Members that do not vote in every shard yet."""
 
     async def until_arrived(self, number: int) -> None:
-        """If this is the id of a new node, wait until that listens."""
+        """If this id belongs to a replacement that is still starting, wait until it listens."""
         while number in self._arriving or (  # noqa: ASYNC110 - rare
             self._replacements and number > max(self._nodes.cluster.nodes)
         ):
             await asyncio.sleep(POLL_S)
 
     def update_joining(self) -> None:
-        """Find out which new members vote by now."""
+        """Ask the nodes which new members vote in every shard, and remove those from `joining`."""
         client = AdminClient.from_connection(self._nodes.cluster.connection_file)
         for status in client.statuses().values():
             if not isinstance(status, Silent) and status.groups:
@@ -74,7 +77,7 @@ class NewNodes:
             self._replacements -= 1
         self._arriving.add(new)
         try:
-            async with self._nodes.turns[new]:
+            async with self._nodes.process_locks[new]:
                 node = replacement.add_member(cluster, old, new)
                 self._nodes.faults.node_replaced(old, cluster.nodes)
                 await set_links(self._nodes)

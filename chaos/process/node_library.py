@@ -1,4 +1,7 @@
-"""The driver's side of `node_library.h`: whether a library can be loaded, and whether it was."""
+"""Checks that a node can load, and has loaded, the C libraries that inject faults.
+
+`node_library.h` is the C side of this module.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,10 @@ def is_loaded(shared_file: Path) -> bool:
 
 
 class Delay:
-    """A delay in a file that a library maps. The file is created with no delay."""
+    """A delay for a node's fault-injecting C library, which reads it from a shared file.
+
+    The file is created with a delay of 0.
+    """
 
     def __init__(self, file: Path) -> None:
         file.write_bytes(_MICROSECONDS.pack(0))

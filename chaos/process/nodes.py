@@ -25,14 +25,23 @@ if TYPE_CHECKING:
 READY_S: Final = 1.0
 """A node that does not answer within this time is not ready."""
 DEATH_S: Final = 30.0
-"""How long a node may take to notice a failing disk: until its next write."""
+"""How long a node may take to exit after its disk fails or a worker is killed.
+
+It notices a failing disk only at its next write.
+"""
 STOP_S: Final = 30.0
-"""A drain takes at most 10 s by default (drain_s); then the store must be closed."""
+"""How long a node may take to stop.
+
+A drain takes at most 10 s by default (`drain_s`), and the node then has to close its store.
+"""
 POLL_S: Final = 0.05
 
 
 class Nodes:
-    """The members of one vault. With `whole_nodes`, `Kill` never picks a single worker."""
+    """The node processes of one vault.
+
+    With `whole_nodes`, the fault `Kill` ends all workers of a node, and never a single one.
+    """
 
     def __init__(self, preparation: Preparation, *, whole_nodes: bool) -> None:
         self.preparation = preparation
@@ -40,10 +49,13 @@ class Nodes:
         self.taken: ProcessCluster | None = None
         self._whole_nodes = whole_nodes
         self._kills = 0
-        self.turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """For each node's process."""
-        self.disk_turns: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """For each node's disk. A fault that needs both turns takes this one second."""
+        self.process_locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """For each node, the lock that a fault holds while it acts on the node's process."""
+        self.disk_locks: dict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """For each node, the lock that a fault holds while it acts on the node's disk.
+
+        A fault that needs both locks acquires the process lock first, and this one second.
+        """
         self.lost: dict[int, str] = {}
         """Nodes that must be replaced, and why."""
         self._killed: set[int] = set()
@@ -74,7 +86,7 @@ class Nodes:
     async def apply(
         self, fault: f.Kill | f.Start | f.Stop | f.Pause | f.Resume | f.DiskFails
     ) -> str:
-        """Apply a fault of a node's process. The caller has the node's turn."""
+        """Apply a fault to a node's process. The caller holds the node's process lock."""
         node = self.member(fault, fault.node)
         match fault:
             case f.Kill():
@@ -98,7 +110,7 @@ class Nodes:
         return seen
 
     async def restart(self, fault: f.RestartLoop) -> None:
-        """Play one round of a restart loop."""
+        """Kill the node and start it again, as one round of a restart loop."""
         await self.kill(self.member(fault, fault.node).id)
         await self.start_node(fault.node)
 
@@ -134,7 +146,10 @@ class Nodes:
         await self.cluster.kill(number)
 
     async def _kill_a_worker(self, number: int) -> str:
-        """SIGKILL one process of a node, each in turn; raises DriverError if the node goes on."""
+        """Kill one worker of a node with SIGKILL. Each call chooses the next worker.
+
+        It raises DriverError if the rest of the node does not exit afterwards.
+        """
         pids = self.cluster.nodes[number].pids
         self._kills += 1
         index = self._kills % max(1, len(pids))
@@ -193,7 +208,10 @@ class Nodes:
         return None
 
     async def start_node(self, number: int) -> str:
-        """Start a node that is down, on its right disk; raises NotDoneError if that is lost."""
+        """Start a node that is down, after putting its original disk contents back.
+
+        It raises NotDoneError if the node is lost and can only be replaced.
+        """
         disk = self.preparation.disks[number]
         if self.cluster.nodes[number].running:
             return "it was already running"

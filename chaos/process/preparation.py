@@ -37,7 +37,10 @@ HMACS_PER_SHARE: Final = 6
 
 
 def unmet_needs(wan: str, folder: Path) -> dict[Need, str]:
-    """The needs that this machine, this WAN or a vault in this folder cannot meet, and why."""
+    """Return each `Need` that cannot be met on this machine, with the reason.
+
+    The result also depends on the WAN profile, and on the folder that holds the vault.
+    """
     reasons = {
         LIBRARIES: why_no_library(folder),
         Need.CUTS | Need.DELAYS: NO_WAN if wan == "none" else None,
@@ -48,7 +51,7 @@ def unmet_needs(wan: str, folder: Path) -> dict[Need, str]:
 
 
 class Preparation:
-    """The disks, clocks and libraries of a vault's nodes, as far as these `kinds` need them."""
+    """Sets up the disks, clocks and libraries that these `kinds` of faults need at each node."""
 
     def __init__(self, root: Path, kinds: Collection[str]) -> None:
         self._root = root
@@ -95,7 +98,7 @@ class Preparation:
         node.environment |= added
 
     def not_loaded(self, node: int) -> dict[Need, str]:
-        """The libraries that a node should have loaded by the time it listens, but has not."""
+        """Return the needs whose library a running node has failed to load, with the reason."""
         parts = {
             Need.DISK_LIBRARY: self.shims.get(node),
             Need.CLOCK_LIBRARY: self.clocks.get(node),
@@ -110,7 +113,7 @@ class Preparation:
         return {need: reason for need, part in parts.items() if part and not is_loaded(part.file)}
 
     def follow(self, faults: ActiveFaults, node: int) -> None:
-        """Give a node's libraries the delays and errors of its faults in force."""
+        """Set the delays and errors of a node's preloaded libraries to match the active faults."""
         if shim := self.shims.get(node):
             delay_s = faults.delay_ms(f.DiskSlow, node) / 1000
             if faults.of_kind(f.DiskFails, node):
@@ -144,7 +147,10 @@ class Preparation:
 
 
 async def to_its_end(work: Callable[..., None], *arguments: object) -> None:
-    """Run `work` in a thread. Even if this is cancelled, no mount appears after it has returned."""
+    """Run `work` in a thread, and wait for its end even if the caller is cancelled.
+
+    So the work cannot mount a file system after this function has returned.
+    """
     done = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
     try:
         await asyncio.shield(done)

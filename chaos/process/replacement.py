@@ -1,8 +1,8 @@
 """Replaces a node of a process cluster with the operator commands, as in replace.md.
 
-`member replace` in the operator's directory, `hsm provision` with three custodians' words, a new
-data directory, `node run`. The new node's folder is copied, as an operator would copy it to another
-machine.
+It runs `member replace` in the operator's directory, and `hsm provision` with three custodians'
+words. Then it starts the node with a new data directory. The new node's folder is copied, as an
+operator would copy it to another machine.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.local.cluster import ProcessNode, run, softhsm_module
 from chaos.local.python_process import QUORUMVAULT
 from cluster.membership.cluster_file import load
+from node import withdrawals
 
 if TYPE_CHECKING:
     from chaos.local.cluster import ProcessCluster
@@ -75,9 +76,9 @@ async def until_voter(cluster: ProcessCluster, number: int, wait_s: float) -> No
 
 
 def still_joining(cluster_file: ClusterFile) -> list[int]:
-    """The replaced nodes whose successors are still members.
+    """Return the ids of the replaced nodes whose successors are still members.
 
-    `member replace --wait` refuses the others.
+    `member replace --wait` accepts only these ids.
     """
     members = {entry.id for entry in cluster_file.nodes}
     return [gone.id for gone in cluster_file.retired if cluster_file.successor(gone.id) in members]
@@ -94,6 +95,7 @@ def add_member(cluster: ProcessCluster, number: int, new_id: int) -> ProcessNode
     node = ProcessNode(entry, cluster.root / f"node-{new_id}")
     node.folder.mkdir(mode=0o700)
     shutil.copyfile(directory / "nodes" / str(new_id) / "cluster.json", node.cluster_file)
+    withdrawals.add(node.folder, withdrawals.read(directory))
     cluster.replaced[number] = cluster.nodes[number]
     members = (node if old.id == number else old for old in cluster.nodes.values())
     cluster.nodes = {each.id: each for each in members}

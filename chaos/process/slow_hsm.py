@@ -10,11 +10,19 @@ from chaos.process.disk_shim import build
 from chaos.process.node_library import Delay
 
 SOURCE: Final = Path(__file__).with_name("slow_softhsm.c")
-"""A node syncs and protects a token's files only if its module has "softhsm" in its name."""
+"""The C source of the slow module.
+
+Its name must contain "softhsm", because otherwise a node does not sync and protect the token's
+files.
+"""
 
 
 class SlowHsm(Delay):
-    """The delay of each HMAC in all nodes that are started with `environment`."""
+    """Controls how much longer each HSM call for an HMAC takes.
+
+    The delay applies to every node that is started with the variables in the attribute
+    `environment`.
+    """
 
     def __init__(self, file: Path) -> None:
         """Create the file with no delay, and the module beside it; raises DiskShimError."""

@@ -13,7 +13,10 @@ HOST: Final = "localhost"
 
 
 class SlowLookup(Delay):
-    """The delay of each lookup in a process that has preloaded the library of `SOURCE`."""
+    """Controls how much longer a process takes for each lookup of a host name.
+
+    The process must preload the C library that is built from `SOURCE`.
+    """
 
     def __init__(self, file: Path) -> None:
         super().__init__(file)

@@ -48,7 +48,7 @@ async def to_links(nodes: Nodes, fault: f.Cut | f.Partition | f.SlowWire | f.Lin
 
 
 def slow_down(nodes: Nodes, fault: f.DiskSlow | f.HsmSlow | f.LookupSlow) -> str:
-    """Set the delay of a device."""
+    """Slow down a node's disk, HSM or name lookups, and return a description of the delay."""
     nodes.faults.add(fault)
     nodes.preparation.follow(nodes.faults, fault.node)
     match fault:
@@ -91,7 +91,7 @@ def to_token(nodes: Nodes, fault: f.HsmGone | f.HsmBack) -> str:
 
 
 def hsm_back(nodes: Nodes, number: int) -> None:
-    """Give a node its token, if that is away."""
+    """Put a node's HSM token directory back, if a fault has moved it away."""
     tokens = nodes.cluster.nodes[number].token_dir
     hidden = tokens.with_name("tokens-away")
     if hidden.exists():

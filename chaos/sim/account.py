@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from chaos.sim.device import SEAL, SEAL_KEY_NUMBER
 from chaos.sim.units import CLUSTER
-from cluster.state_machine.commands import Activate, Charge, Delete, Prove, Register
+from cluster.state_machine.commands import Activate, Charge, Delete, Hide, Prove, Register, Undo
 from cluster.types import AttemptId, Era, RecordId, RegistrationId
 from hsm import sealing
 from hsm.sealing import SealedContents
@@ -52,7 +52,10 @@ def ke1(*name: object) -> Ke1:
 
 
 def start_body(*name: object) -> RegistrationStartBody:
-    """The first message of a registration, whose proof key has the seed `digest("proof", …)`."""
+    """Return the first message of a registration, derived from a name.
+
+    The seed of its proof key is `digest("proof", *name)`.
+    """
     proof_key = ProofKey(ed25519_public_key(digest("proof", *name)))
     return RegistrationStartBody(element("request", *name), proof_key)
 
@@ -116,6 +119,14 @@ class Account:
     def delete(self, era: int) -> Delete:
         """Return the command that deletes the account's key in `era`."""
         return Delete(self.record_id, Era(era))
+
+    def hide(self, era: int, time_ms: int) -> Hide:
+        """Return the command that deletes the account's key in `era`, so that it can be undone."""
+        return Hide(self.record_id, Era(era), time_ms)
+
+    def undo(self, era: int, birth_era: int = 0) -> Undo:
+        """Return the command that brings the registration with this birth era back in `era`."""
+        return Undo(self.record_id, Era(era), self.registration(birth_era))
 
     def enrol(self, world: World, node: int) -> Account:
         """Register and activate the account through one node."""

@@ -21,17 +21,14 @@ from chaos.sim.event_loop import SimLoop
 from chaos.sim.units import CLUSTER, MS
 from cluster.api import Applied, Give, NotAppended
 from cluster.host.host import Host
-from cluster.membership.cluster_file import VERSION, ClusterFile
-from cluster.membership.restore_point import Restore
 from cluster.state_machine.commands import Barrier, encode_command
-from cluster.state_machine.restore import guesses_after_restore
 from cluster.types import AttemptId, Era, NodeId, RegistrationId
 from node.admission.queue import REGISTRATION_PLACES, CallQueue
 from node.api.context import CallContext
 from node.api.fields import decode_body
 from node.api.priority import continues_a_call
 from node.api.replica import Replica
-from node.api.tokens import Caller
+from node.api.tokens import Caller, Scope
 from node.evaluation.combine import Hedge
 from node.evaluation.exchange import Exchange
 from node.evaluation.recent_shares import RecentShares
@@ -76,7 +73,7 @@ def received(body: B) -> B:
 
 def caller_of(record_id: bytes) -> Caller:
     """Return the caller that a node would derive from a valid token for this account."""
-    return Caller("simulated", record_id.hex(), frozenset(), 0.0, record_id)
+    return Caller("simulated", record_id.hex(), frozenset(Scope), 0.0, record_id)
 
 
 class CheckedHost(Host):
@@ -135,7 +132,7 @@ class CheckedHost(Host):
 
 
 class SimWitnessFile(WitnessFile):
-    """Passes the shares and evaluations of a node to the checks."""
+    """Replaces the file in which a node logs its shares and evaluations, and feeds the checks."""
 
     def __init__(self, shares: ShareLog, node: int, seat: int) -> None:
         super().__init__(None, node, seat)
@@ -185,7 +182,6 @@ class NodeApi:
             self._send,
             api.metrics,
             self._route,
-            host.link_version,
         )
         self.context = CallContext(
             cluster=api.cluster,
@@ -203,11 +199,11 @@ class NodeApi:
         )
         self.requests: dict[SimRequest, None] = {}
 
-    async def in_turn(self, record_id: bytes, body: object, call: Call) -> Struct:
+    async def admit_and_call(self, record_id: bytes, body: object, call: Call) -> Struct:
         """Let a request wait for its admission, as `node.api.server` does."""
         continues = partial(continues_a_call, self.context, record_id, body, self._recent)
         places = REGISTRATION_PLACES if isinstance(body, RegistrationStartBody) else 1
-        async with self._queue.turn(caller_of(record_id).tenant, record_id, continues, places):
+        async with self._queue.admitted(caller_of(record_id).tenant, record_id, continues, places):
             return await call(self.context)
 
     def _route(self, peer: NodeId, record_id: bytes) -> int | None:
@@ -249,7 +245,7 @@ class SimRequest:
     def begin(self, record_id: bytes, body: object, call: Call) -> None:
         """Start to handle the request, which has now arrived at the node."""
         if self in self._at.requests:
-            self._task = self._at.loop.create_task(self._at.in_turn(record_id, body, call))
+            self._task = self._at.loop.create_task(self._at.admit_and_call(record_id, body, call))
             self._task.add_done_callback(self._on_finished)
 
     def abandon(self) -> bool:
@@ -304,29 +300,9 @@ class SimApi:
             processors=[self._report_logged_error],
             wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR),
         )
-        self.cluster = ClusterFile(
-            version=VERSION,
-            cluster_id=CLUSTER,
-            name="simulated",
-            shards=world.shards,
-            limit=world.limit,
-            stated_grace_s=int(world.grace_s),
-            threshold=world.members.config(world.node_ids[0]).threshold,
-            nodes=(),
-            check_values={},
-            opaque_public_key=b64u_encode(AKE.public),
+        self.cluster = msgspec.structs.replace(
+            world.members.cluster_file(), opaque_public_key=b64u_encode(AKE.public)
         )
-        if world.members.epoch:
-            restore = Restore(
-                epoch=world.members.epoch,
-                revision=world.members.founding_revision,
-                guesses=guesses_after_restore(world.limit),
-                nonce="",
-                files=(),
-                backups=(),
-                ended=(),
-            )
-            self.cluster = msgspec.structs.replace(self.cluster, restore=restore)
         self._workers: dict[SimWorker, NodeApi] = {}
         world.make_host = partial(CheckedHost, self)
         world.process_watchers.append(self._on_start_or_end)

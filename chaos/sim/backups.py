@@ -1,7 +1,8 @@
 """The backup service of a simulated vault, and the restore from what it has stored.
 
-The product's code writes the backups, chooses among them, reads them, and counts the endings that
-the nodes name. The checks here compare the results with the agreed log (docs/spec/restore.md).
+The product's code writes the backups, chooses among them and reads them. It also counts the
+*endings* that the nodes report, which are the locks and deletions of registrations. The checks here
+compare the results with the agreed log (docs/spec/restore.md).
 """
 
 from __future__ import annotations
@@ -16,12 +17,24 @@ from cryptography import x509
 
 from chaos.sim.account import digest
 from chaos.sim.units import CLUSTER, MS
+from cluster.limits import UNDO_S
 from cluster.state_hash import decode_hash
-from cluster.state_machine.restore import Ending, Move, guesses_after_restore
+from cluster.state_machine.commands import MAX_TIME_MS
+from cluster.state_machine.record import HiddenRecord
+from cluster.state_machine.restore import (
+    AGREEING_SEATS,
+    KEPT_SPAN,
+    Ending,
+    Hiding,
+    Listed,
+    Move,
+    Reports,
+    guesses_after_restore,
+)
 from cluster.transport import certificates
 from cluster.types import EPOCH_SPAN, RecordId, ShardId
 from cluster.vault_backup.document import Author, new_id
-from cluster.vault_backup.ended_list import AGREEING_SEATS, unpack, vote
+from cluster.vault_backup.ended_list import unpack, vote
 from cluster.vault_backup.manifest import read_manifest, write_manifest
 from cluster.vault_backup.shard_file import ShardFile, open_shard, seal_shard
 from quorumvault.storage.client import Storage
@@ -88,6 +101,26 @@ def _author(node: NodeId, epoch: int) -> Author:
     return Author(KEY, issued.cert_pem, issued.key_pem)
 
 
+def entries_of(listed: Ending | Reports | None) -> Sequence[Ending | Hiding]:
+    """Return each seat's latest report of a record's lock or deletion.
+
+    `listed` is the record's entry in a list of endings. If it is a single `Ending`, two seats have
+    agreed on it, so it is returned twice.
+    """
+    if listed is None:
+        return ()
+    return listed.entries if isinstance(listed, Reports) else (listed, listed)
+
+
+def confirmed(entries: Sequence[Ending | Hiding]) -> Ending:
+    """Return the latest lock or deletion that at least two seats' reports support.
+
+    That is the second highest entry. With fewer than two entries, the result has the era 0.
+    """
+    endings = sorted(Ending(each.era, isinstance(each, Ending) and each.locked) for each in entries)
+    return endings[-2] if len(endings) > 1 else Ending(0, locked=False)
+
+
 class BackupStorage:
     """The backups and the lists of endings that the service has stored. They outlive the vault."""
 
@@ -95,11 +128,16 @@ class BackupStorage:
         self.backups: list[StoredBackup] = []
         self.indices = [0] * shards
         """The log index from which each shard would be restored now."""
-        self.named: set[tuple[int, RecordId, Ending | Move]] = set()
+        self.named: set[tuple[int, RecordId, Ending | Hiding | Move]] = set()
         """Every ending that a node has reported, as (seat, record id, ending)."""
         self.seen: dict[tuple[RecordId, int], set[int]] = {}
-        """For each record and era, the honest seats at which the record had no active key. Only the
-        checks use this."""
+        """For each record and era, the honest seats at which the record had no key. Only the checks
+        use this."""
+        self.seen_hidden: dict[tuple[RecordId, int], set[int]] = {}
+        """For each record and era, the honest seats at which the record had a hidden key."""
+        self.gone: set[bytes] = set()
+        """The registrations that have ended for good in the agreed logs."""
+        self.has_lies = False
         self.ended: dict[RecordId, int] = {}
         """The era of each record's last ending in the agreed logs. Only the checks use this."""
 
@@ -141,7 +179,10 @@ class BackupService:
         liar: int,
         broken: Callable[[str], None],
     ) -> None:
-        """Start the service. The node in seat `liar` falsely reports every record as locked."""
+        """Start the service.
+
+        The node in seat `liar` falsely reports that every record is locked or deleted.
+        """
         self._world, self._reference, self._storage = world, reference, storage
         self._records, self._liar, self._report_violation = records, liar, broken
         self._random = random.Random(f"{world.seed}/backups")  # noqa: S311
@@ -193,8 +234,8 @@ class BackupService:
         members, storage = self._world.members, self._storage
         seat = members.seats[node.id]
         if seat == self._liar:
-            lie = Ending(members.rules.first_era + EPOCH_SPAN // 2, locked=True)
-            storage.named |= {(seat, record_id, lie) for record_id in self._records}
+            storage.named |= {(seat, each, self._lie(each)) for each in self._records}
+            storage.has_lies = True
             return
         for shard in map(ShardId, range(members.shards)):
             entries = node.worker_of(shard).running.endings()[shard].since(storage.indices[shard])
@@ -202,7 +243,16 @@ class BackupService:
         for record_id in self._records:
             record, _ = node.worker_for(record_id).running.view(record_id)
             if record is not None and record.active is None:
-                storage.seen.setdefault((record_id, record.era), set()).add(seat)
+                seen = storage.seen_hidden if isinstance(record, HiddenRecord) else storage.seen
+                seen.setdefault((record_id, record.era), set()).add(seat)
+
+    def _lie(self, record_id: RecordId) -> Ending | Hiding:
+        """Return a false report: the record is locked, or its key was deleted at an absurd time."""
+        members, key = self._world.members, self._reference.keys.by_record.get(record_id)
+        era, kind = members.rules.first_era + EPOCH_SPAN // 2, record_id[-1] % 3
+        if key is None or members.undo_s == UNDO_S or kind == 2:
+            return Ending(era, locked=True)
+        return Hiding(era + key.list_era % KEPT_SPAN, key.id, kind * (MAX_TIME_MS - 1))
 
     def last_source(self, survivors: Iterable[SimNode]) -> RestoreSource:
         """Back up the nodes that survive a disaster, and return the data for the restore."""
@@ -217,12 +267,13 @@ class BackupService:
                         f"honest-backup-refused: at {older.at} and {newer.at}: {why}"
                     )
         storage.ended |= self._reference.ended
+        storage.gone |= self._reference.keys.gone
         endings = vote(storage.named)
         for record_id, ending in endings.items():
-            if ending.era > storage.ended.get(record_id, 0):
+            if confirmed(entries_of(ending)).era > storage.ended.get(record_id, 0):
                 self._report_violation(f"ending-invented: record {record_id.hex()[:8]}: {ending}")
         guesses = guesses_after_restore(self._world.limit)
-        by_shard: list[dict[RecordId, Ending]] = [{} for _ in range(shards)]
+        by_shard: list[dict[RecordId, Listed]] = [{} for _ in range(shards)]
         for record_id, ending in endings.items():
             by_shard[shard_of(record_id, shards)][record_id] = ending
         return RestoreSource(self._choose().__getitem__, by_shard.__getitem__, guesses)
@@ -243,8 +294,7 @@ class BackupService:
                 self._report_violation(f"older-backup-chosen: shard {shard} has index {newest.at}")
         return chosen
 
-    def agreed_endings(self) -> dict[RecordId, int]:
-        """Return the era of each record's last ending that two honest seats have seen."""
-        return dict(
-            sorted(k for k, seats in self._storage.seen.items() if len(seats) >= AGREEING_SEATS)
-        )
+
+def agreed_eras(seen: dict[tuple[RecordId, int], set[int]]) -> dict[RecordId, int]:
+    """Return, for each record, the latest era that at least two honest seats have seen."""
+    return dict(sorted(key for key, seats in seen.items() if len(seats) >= AGREEING_SEATS))

@@ -58,14 +58,17 @@ PAUSE_S: Final = 0.02
 LATEST_CHANGES: Final = 16
 """A client that repeats a change chooses among this many of the account's newest changes."""
 MAX_PROOF_LATENESS: Final = 0.2
-"""The most by which a proof is late, as a fraction of the grace period. A proof that is only
-slightly late races with the lock."""
+"""The longest time by which a proof misses the end of the grace period, as a fraction of that
+period. A proof that misses it only slightly races with the lock."""
 SIGN_IN_LIMITS: Final = SignInLimits(max_auth_age_s=15, guesses_per_sign_in=2)
 SIGN_IN_AGES_S: Final = (0, 0, 0, 1, 3, 6, 20)
 COPY_DELAYS_MS: Final = (None, None, None, None, 0, 30, 300, 3_000)
 """How long the network delays the copy of an attempt. None means that no copy is sent."""
 COPY_PATIENCE_MS: Final = 20_000
-"""A copy stays open this long, because a node may learn late that its client has disconnected."""
+"""How long a client waits for the answer to the copy of a request.
+
+The time is long because a real node may not notice for a while that its client has disconnected.
+"""
 LOST: Final = Reply(0, 0, {}, sent=True)
 """The reply if no answer came in time."""
 
@@ -107,14 +110,14 @@ class ClientAccount:
     attempts: list[SimGuess] = field(default_factory=list)
     """All attempts, newest last."""
     changes: list[Ask] = field(default_factory=list)
-    """All registrations, activations, proofs and deletions, newest last."""
+    """All registrations, activations, proofs, deletions and undos, newest last."""
 
     def guess(self, first_message: messages.Ke1) -> SimGuess:
         """The attempt with this KE1."""
         return SimGuess(AttemptId(attempt_id(self.record_id, first_message)), first_message)
 
     def change(self, op: Op, handler: Any, *arguments: Any, **facts: Any) -> Ask:
-        """Make a request that changes the record, and remember it so that it can be repeated."""
+        """Build a request that changes the record, and remember it so that it can be repeated."""
         ask = Ask(op, self, handler, arguments, facts)
         self.changes.append(ask)
         return ask
@@ -373,7 +376,10 @@ class SimClient:
             await self._until_answered(job, activate)
 
     async def _activate_at_once(self, job: Job, put: Ask, body: messages.RegistrationBody) -> bool:
-        """Send a signed registration to three nodes. Return whether the first says `active`."""
+        """Send a registration together with its activation to three nodes.
+
+        Return whether the first node answers that the registration is active.
+        """
         registration, confirm = put.arguments[0], msgspec.structs.replace(body, confirm=True)
         ask = put.account.change(
             put.op, put.handler, registration, body, **put.facts, activates=True
@@ -409,7 +415,7 @@ class SimClient:
             "attempt_id": b64u_encode(guess.id),
         }
         command = Prove(account.record_id, registration, era, guess.id, signature)
-        # This request bypasses the node's own checks, as a malicious node or a late copy could.
+        # This request bypasses the node's own checks, as a malicious node or a delayed copy could.
         # Only the state machine then judges the proof.
         unchecked = Ask("prove", account, partial(proofs.release, command=command), (), facts)
         if forged:
@@ -443,11 +449,27 @@ class SimClient:
         return await self._until_answered(job, Ask("observe", self._account(job), records.read))
 
     async def delete(self, job: Job) -> None:
-        """Read the record, then delete it."""
+        """Read the record, and then delete it. A job of the kind `erase` makes that final."""
         reply = await self.observe(job)
         if reply.ok:
-            era = reply.body["era"]
-            ask = self._account(job).change("delete", records.delete, era, era=era)
+            era, final = reply.body["era"], job.work == "erase"
+            handler = partial(records.delete, final="true") if final else records.delete
+            ask = self._account(job).change("delete", handler, era, era=era, final=final)
+            await self._until_answered(job, ask)
+
+    async def undo(self, job: Job) -> None:
+        """Read the record, and then ask the vault to undo its deletion.
+
+        If the record has no deleted key to bring back, the request names one of the account's
+        recent registrations instead.
+        """
+        reply, account = await self.observe(job), self._account(job)
+        names = [each.facts["registration_id"] for each in account.changes if each.op == "register"]
+        if reply.ok and names:
+            earlier = names[-1 - digest("undo", job.number)[0] % min(3, len(names))]
+            era, name = reply.body["era"], reply.facts("observe")["hidden"] or earlier
+            body = messages.UndoBody(era, messages.Bytes32(b64u_decode(name)))
+            ask = account.change("undo", records.undo, body, era=era, registration_id=name)
             await self._until_answered(job, ask)
 
     async def resend_change(self, job: Job) -> None:
@@ -489,6 +511,8 @@ _WORKS: Final[dict[Work, _Do]] = {
     "forge": SimClient.forge,
     "observe": SimClient.observe,
     "delete": SimClient.delete,
+    "erase": SimClient.delete,
+    "undo": SimClient.undo,
     "again": SimClient.resend_change,
     "brink": SimClient.prove_late,
 }

@@ -1,6 +1,6 @@
 """The HSM of a simulated seat, as the request code uses it: real arithmetic, with keys in memory.
 
-Every operation waits for its turn in the node's `SimHsm`, which may be slow or unavailable.
+Every operation waits in the queue of the node's `SimHsm`, which may be slow or unavailable.
 """
 
 from __future__ import annotations

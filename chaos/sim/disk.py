@@ -66,7 +66,10 @@ class SimStore:
         return record_prefix(shard, group.slot) + record_id
 
     def take_tally(self, table: Table, prefix: bytes) -> None:
-        """Return None, because this store keeps no tally. `boot` then counts the rows itself."""
+        """Return None, because this store does not keep count of its rows.
+
+        `boot` then counts the rows itself.
+        """
 
     @contextlib.contextmanager
     def reading(self) -> Iterator[SimStore]:
@@ -228,7 +231,7 @@ class SimSpace:
         return max(0, self.free - sum(map(len, self._files.values())))
 
     def report_to(self, host: Host) -> None:
-        """Tell the host if the disk's `SpaceLevel` has changed since the last report."""
+        """Tell the Raft host how scarce disk space is, if that changed since the last report."""
         if self.free == TOTAL and self._room is SpaceLevel.ENOUGH:
             return
         room = space_level(self._room, _space(self.left))

@@ -83,7 +83,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         return handle
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """A cancelled timer stays in the world's heap and does nothing there."""
+        """Do nothing. A cancelled timer stays in the world's event heap, where it has no effect."""
 
     def _run_ready(self) -> None:
         """Run the callbacks that are ready now. Newly scheduled ones wait for the next pass."""

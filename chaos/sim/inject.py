@@ -7,7 +7,7 @@ faults are in force, as for real nodes. The simulator draws what a fault leaves 
   flight is complete on the disk, or absent.
 - partition, cut: the links are lost at once, or stall first (`chaos.sim.link_faults`).
 - bad-wire: the sender is told that a frame was not sent (a full buffer), or the frame disappears,
-  which TCP would not do; Raft messages arrive twice or late (`chaos.sim.world`).
+  which TCP would not do; Raft messages are duplicated or delayed (`chaos.sim.world`).
 - disk-full: the disk fills up at once or within two seconds, completely or until the node steps
   aside. A commit without space ends the process, and a start waits until there is space.
 - hsm-gone, hsm-slow: for stamps, shares and unsealing, also during an operation.
@@ -160,7 +160,7 @@ class Injector:
             case f.TornWrite():
                 self._kill(node, "submitted", 1)
             case f.Start():
-                self._release(node)
+                self._allow_start(node)
                 self._start(node)
             case f.Pause():
                 node.pause()
@@ -180,7 +180,7 @@ class Injector:
                 self._fill(node, added, rng.choice(FILL_TO_BYTES), rng.choice((1, 1, 10, 50)))
             case f.DiskFreed():
                 node.set_free_bytes(TOTAL)
-                self._release(node)
+                self._allow_start(node)
                 self._world.at(POLL_NS, partial(self._start, node))
             case f.DiskFails():
                 node.disk_fails = True
@@ -216,7 +216,7 @@ class Injector:
                 node.clock.jump(abs(step.fault.ms) * MS)
             elif isinstance(step.fault, f.RestartLoop) and self._faults.may_restart(step, node.id):
                 self._kill(node, None, 0)
-                self._release(node)
+                self._allow_start(node)
                 self._world.at(min(every_ns // 2, SUPERVISOR_NS), partial(self._start, node))
         self._follow()
 
@@ -286,7 +286,7 @@ class Injector:
         self._trace.say(node.id, f'killed at "{moment}"')
         raise Killed
 
-    def _release(self, node: SimNode) -> None:
+    def _allow_start(self, node: SimNode) -> None:
         """End the faults that keep a node down."""
         self._kill_if_pending(node)
         self._faults.end_of_node(node.id, f.Lasts.UNTIL_START)

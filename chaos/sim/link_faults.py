@@ -22,16 +22,21 @@ STALL_NS: Final = 2_500 * MS
 
 
 class SimLinkFaults:
-    """The links of a world."""
+    """Sets the cuts, delays and losses of the simulated links to match the faults in force."""
 
     def __init__(self, world: World, faults: ActiveFaults) -> None:
         self._world, self._faults = world, faults
         self.usual_delay_ms = world.delay_ms
         self._unanswered: dict[Injected, int] = {}
-        """The pauses and resets for which the peers have closed their links to a node."""
+        """For each pause or reset that has made the peers close their links to a node, that node's
+        id."""
 
     def follow(self, *, stall: bool = False) -> None:
-        """Give every link its state. With `stall`, the newly cut ones hang before they go down."""
+        """Update every link's cuts, delays and losses to match the faults in force.
+
+        With `stall`, a newly cut link first stays up without carrying anything, and goes down
+        later.
+        """
         world, faults = self._world, self._faults
         bad, slow = faults.last(f.BadWire) or f.BadWire(0, 0, 0), faults.last(f.SlowWire)
         world.loss = world.refused = bad.loss / 2
@@ -53,13 +58,13 @@ class SimLinkFaults:
         self.follow()
 
     def reset(self, node: SimNode, reset: Injected) -> None:
-        """Close a node's links. If it has several workers, one may be late to connect again."""
+        """Close a node's links. If it has several workers, one may reconnect after the others."""
         world = self._world
         self.close_links(node, reset)
         if len(node.workers) > 1 and world.random.random() < 0.5:
-            late = node.id, world.random.randrange(len(node.workers))
-            world.unreachable.add(late)
-            world.at(world.random.randrange(SECOND), partial(self._reconnect, late))
+            delayed = node.id, world.random.randrange(len(node.workers))
+            world.unreachable.add(delayed)
+            world.at(world.random.randrange(SECOND), partial(self._reconnect, delayed))
 
     def _reconnect(self, worker: tuple[int, int]) -> None:
         self._world.unreachable.discard(worker)

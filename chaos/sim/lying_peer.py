@@ -27,7 +27,7 @@ LATEST = 6
 
 
 class LyingPeer:
-    """Watches the records of all accounts at every node."""
+    """Plays a dishonest node, which keeps asking every node for shares of recent attempts."""
 
     def __init__(self, world: World, api: SimApi, accounts: Sequence[ClientAccount]) -> None:
         self._world, self._api, self._accounts = world, api, accounts

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from chaos.sim.units import CLUSTER
 from cluster.levels import HIGHEST_LEVEL
+from cluster.limits import UNDO_S
 from cluster.membership.cluster_file import ClusterFile, NodeEntry, Retired, at_level
 from cluster.membership.config import ClusterConfig
 from cluster.membership.restore_point import Restore
@@ -30,18 +31,23 @@ class SimMembers(Struct, frozen=True):
     revision: int = 0
     epoch: int = 0
     founding_revision: int = 0
+    undo_s: int = UNDO_S
+    restored_at: int = 0
+    """The Unix time at which this life of the vault begins."""
 
     @property
     def rules(self) -> Rules:
         """The parameters of the state machine in the vault's current epoch."""
-        return Rules(CLUSTER, self.limit, self.epoch)
+        return Rules(CLUSTER, self.limit, self.epoch, self.undo_s, self.restored_at)
 
     @classmethod
-    def founded(cls, nodes: int, shards: int, limit: int, grace_s: float) -> SimMembers:
+    def founded(
+        cls, nodes: int, shards: int, limit: int, grace_s: float, undo_s: int = UNDO_S
+    ) -> SimMembers:
         """Return the members of a new cluster, in which each node's id equals its seat."""
         founders = tuple(NodeId(node) for node in range(1, nodes + 1))
         seats = {node: Seat(node) for node in founders}
-        return cls(seats, founders, {}, shards, limit, grace_s)
+        return cls(seats, founders, {}, shards, limit, grace_s, undo_s=undo_s)
 
     def replaced(self, old: NodeId) -> tuple[SimMembers, NodeId]:
         """Give the seat of `old` to a new node; returns the next revision and the new id."""
@@ -53,13 +59,14 @@ class SimMembers(Struct, frozen=True):
         )
         return after, new
 
-    def restored(self, epoch: int) -> SimMembers:
+    def restored(self, epoch: int, unix_s: int = 0) -> SimMembers:
         """Return the members with which the vault begins after a restore."""
         return msgspec.structs.replace(
             self,
             founders=tuple(sorted(self.seats)),
             epoch=epoch,
             founding_revision=self.revision,
+            restored_at=unix_s,
         )
 
     def cluster_file(self) -> ClusterFile:
@@ -76,6 +83,7 @@ class SimMembers(Struct, frozen=True):
             files=(),
             backups=(),
             ended=(),
+            time=self.restored_at,
         )
         cluster = ClusterFile(
             version=1,
@@ -91,6 +99,7 @@ class SimMembers(Struct, frozen=True):
             revision=self.revision,
             retired=tuple(retired),
             restore=restore if self.epoch else msgspec.UNSET,
+            stated_undo_s=self.undo_s if self.undo_s < UNDO_S else msgspec.UNSET,
         )
         return at_level(cluster, HIGHEST_LEVEL)
 
@@ -112,4 +121,6 @@ class SimMembers(Struct, frozen=True):
             epoch=self.epoch,
             founding_revision=self.founding_revision,
             restored_life=UUID(int=self.epoch) if self.epoch else None,
+            undo_s=self.undo_s,
+            restored_at=self.restored_at,
         )

@@ -1,7 +1,9 @@
 """Users who register their first key in the middle of a run, and so during its faults.
 
-A start needs no Barrier while an account is in its first era. The run's other accounts leave that
-era before the first fault, so they cannot show whether a node that is behind still names it (I7).
+While an account is in its first era, a node starts a registration without a Barrier, that is,
+without first catching up with the log. A node that lags might therefore report the first era when
+it is over (I7). The run's other accounts cannot show this, because they leave that era before the
+first fault.
 """
 
 from __future__ import annotations
@@ -21,11 +23,18 @@ if TYPE_CHECKING:
 
 JOBS_PER_NEWCOMER: Final = 32
 FIRST_PLACE: Final = 3
-"""A job has eight numbers for parallel clients. The lower ones carry copies of its requests."""
+"""The first of a job's eight extra client numbers that a newcomer may use.
+
+The lower ones send copies of the job's own requests.
+"""
 
 
 def maybe_arrive(clients: Clients, job: Job) -> None:
-    """Let a newcomer arrive with some of the jobs, if they leave enough client numbers free."""
+    """Add a new user, who registers a key, alongside one job in every `JOBS_PER_NEWCOMER`.
+
+    A newcomer uses the client numbers that are reserved for the job's parallel requests. So jobs
+    that send such requests themselves (`enrol` and `everywhere`) get no newcomer.
+    """
     if job.number % JOBS_PER_NEWCOMER == 0 and job.work not in {"enrol", "everywhere"}:
         account = clients.new_account(len(clients.accounts) + job.number)
         clients.newcomers.append(account)

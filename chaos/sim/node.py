@@ -52,6 +52,14 @@ class Surroundings(VirtualTime, Protocol):
         """Return the number of workers with which the node starts next."""
         ...
 
+    def median_time_s(self) -> float:
+        """The Unix time by the lower median of the members' clocks."""
+        ...
+
+    def reaches_majority(self, node: NodeId) -> bool:
+        """Whether the node and the peers that it reaches are a majority of the members."""
+        ...
+
     def network_of(self, worker: SimWorker) -> Network:
         """Return the links of a worker to the other nodes."""
         ...
@@ -98,7 +106,8 @@ class SimNode(SimWorker):
         """The time that the HSM takes to compute one share."""
         self.slowness = world.slowness_by_seat.get(config.seats[node_id], Slowness())
         self.disk_fails = False
-        self.clock = SimClock(world)
+        self.clock = SimClock(world, world.members.restored_at)
+        self._has_read_clocks = False
         self.backlog: list[Callable[[], object]] | None = None
         """Calls that wait until the paused process continues; None while it runs."""
 
@@ -130,6 +139,7 @@ class SimNode(SimWorker):
             raise AssertionError(f"node {self.id} runs already")
         self.process_number += 1
         self.stopped = self.backlog = None
+        self._has_read_clocks = False
         if self.id not in self.world.outdated:
             self.members = self.world.members
         config = self.members.config(self.id)
@@ -162,7 +172,10 @@ class SimNode(SimWorker):
         ]
 
     def _move(self, sources: Booted, config: ClusterConfig, count: int) -> Booted:
-        """Move the shards as `node.startup.move` does, but in one step that no fault interrupts."""
+        """Redistribute the node's shards among `count` workers, and return their start states.
+
+        Unlike `node.startup.move`, it does so in one step that no fault interrupts.
+        """
         stamps = regrouped_stamps([state for _, state in sources], config, count)
         slots = [WorkerSlot(index, count, config.shards) for index in range(count)]
         self.slot, self.store, self.stamp = slots[0], SimStore(), stamps[0]
@@ -177,6 +190,11 @@ class SimNode(SimWorker):
             raise BootRefused("the moved shards differ from the original")
         self.world.moves += 1
         return copies
+
+    def median_time_s(self) -> float | None:
+        """The Unix time by the nodes' median clock, once this process has reached a majority."""
+        self._has_read_clocks = self._has_read_clocks or self.world.reaches_majority(self.id)
+        return self.world.median_time_s() if self._has_read_clocks else None
 
     def set_free_bytes(self, free: int) -> None:
         """Fill or empty the disk."""

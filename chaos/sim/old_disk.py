@@ -59,7 +59,7 @@ PeerMarks = dict[NodeId, tuple[ShardMark, ...]]
 
 
 class OldDisks:
-    """The images of a run, and the nodes that restart from them."""
+    """Takes images of the nodes' disks, restarts nodes from them, and checks the outcome."""
 
     def __init__(
         self,

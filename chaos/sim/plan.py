@@ -18,7 +18,7 @@ from chaos import faults as f
 from chaos.faults import KINDS
 from chaos.plan import DECK, Draws, Episode, Steps, kinds_of
 from chaos.sim.worker import Slowness
-from cluster.limits import MAX_STAMP_MS
+from cluster.limits import MAX_STAMP_MS, UNDO_S
 from cluster.types import MAX_EPOCH, NodeId
 
 NODES: Final = 5
@@ -26,7 +26,7 @@ CLIENTS: Final = 6
 """The number of clients. Each has one operation open at a time."""
 FIRST_FREE_SEED: Final = 42
 """Plans of lower seeds must not change, because the bug bank relies on them. So they have one
-worker for each node, and send no copies of requests."""
+worker for each node, send no copies of requests, and undo no deletions."""
 
 Work = Literal[
     "enrol",
@@ -40,6 +40,8 @@ Work = Literal[
     "delete",
     "again",
     "brink",
+    "erase",
+    "undo",
 ]
 """What a client does.
 
@@ -54,13 +56,22 @@ Work = Literal[
 - delete: read the record, then delete it
 - again: repeat any earlier change of the account
 - brink: all guesses, and a proof of the last one as its grace ends
+- erase: read the record, then delete it finally
+- undo: read the record, then undo its deletion, or else that of any earlier key
 """
 WORKS: Final[list[Work]] = [
     "guess", "login", "everywhere", "late", "alias", "forge", "observe", "delete", "again", "brink"
 ]  # fmt: skip
-"""All kinds of work except `enrol`, which is drawn separately because each account needs it."""
+"""The usual kinds of work. `enrol` is drawn separately, because each account needs it."""
 WEIGHTS: Final = (4, 4, 2, 2, 1, 1, 3, 0.6, 1, 1)
 """How often each kind of work is drawn. Deletions are rare, so that records remain to guess at."""
+BEFORE_DELETION: Final[list[list[Work]]] = [
+    [], ["enrol"], ["enrol", "guess"], ["enrol", "guess", "guess"], ["enrol", "login"]
+]  # fmt: skip
+AFTER_DELETION: Final[list[Work]] = [
+    "undo", "undo", "undo", "undo", "undo", "enrol", "erase", "delete", "login", "guess", "again"
+]  # fmt: skip
+"""What may precede and follow a deletion in a plan with undos."""
 
 
 class Settings(Struct, frozen=True, forbid_unknown_fields=True):
@@ -84,6 +95,12 @@ class Settings(Struct, frozen=True, forbid_unknown_fields=True):
     """
     slow_devices: bool = True
     """Whether the seed draws the speed of each HSM and disk; else all are fast."""
+    undos: bool | None = None
+    """Whether additional clients delete keys and undo the deletions.
+
+    The period for an undo then lasts seconds instead of a week. With None, this applies to the
+    seeds from `FIRST_FREE_SEED` on.
+    """
 
 
 class Job(Struct, frozen=True, forbid_unknown_fields=True):
@@ -121,10 +138,10 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     jobs: tuple[Job, ...]
     delay_ms: tuple[float, float]
     curious: bool
-    """Whether every node is asked for shares all the time."""
+    """Whether the run has a `LyingPeer`, which asks every node for shares all the time."""
     disasters: tuple[Disaster, ...] = ()
     finalize_ms: int | None = None
-    """It has no effect. Plans that were saved by release 0.9.0 or earlier have it."""
+    """An unused field, which plans saved by release 0.9.0 or earlier contain."""
     workers: int = 1
     """At each start, a node gets from 1 to this many workers."""
     slowness: tuple[Slowness, ...] = ()
@@ -132,13 +149,15 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     copies: bool = False
     """Whether clients send copies of their requests.
 
-    Some attempts then also go to a second node, where they may arrive late. A first registration
-    goes to three nodes, together with its activation.
+    Some attempts then also go to a second node, and may be delayed on the way. A first
+    registration goes to three nodes, together with its activation.
     """
     calls: tuple[Job, ...] = ()
     """Jobs that retry as a real client does, and must succeed within its time limit (I14)."""
     least_per_second: float | None = None
     """If the calls overload the vault, at least this many must still succeed each second."""
+    undo_s: int = UNDO_S
+    """The seconds for which a deletion can be undone. After them, the hidden key is purged."""
 
 
 def to_json(plan: Plan) -> bytes:
@@ -173,7 +192,39 @@ def draw(seed: int, settings: Settings) -> Plan:
     )
     if settings.restores:
         plan = _with_disasters(rng, plan)
+    if seed >= FIRST_FREE_SEED if settings.undos is None else settings.undos:
+        plan = _with_undos(plan)
     return plan
+
+
+def _with_undos(plan: Plan) -> Plan:
+    """Return the plan with added deletions, and with jobs around them, such as undos.
+
+    They have their own random generator, so the rest of the seed's plan stays the same.
+    """
+    rng = random.Random(f"{plan.seed}/undos")  # noqa: S311
+    undo_s, pause = rng.choice([1, 2, 4, 8]), rng.choice([250, 600, 1_500])
+    nodes = [NodeId(node) for node in range(1, NODES + 1)]
+    jobs, at, end = list(plan.jobs), 0, plan.faults[-1].at_ms
+    while (at := at + 1 + int(rng.expovariate(1 / pause))) < end:
+        client, account = CLIENTS + rng.randrange(CLIENTS), rng.randrange(plan.settings.accounts)
+        before: list[Work] = rng.choice(BEFORE_DELETION)
+        deletion: Work = "erase" if rng.random() < 0.1 else "delete"
+        # The longest wait makes the next job race with the purge.
+        waits = (rng.choice([0, 0, 500, undo_s * 1_000]) for _ in range(rng.randrange(4)))
+        later = [(at + wait, rng.choice(AFTER_DELETION)) for wait in waits]
+        for at_ms, work in [*((at, each) for each in before), (at, deletion), *later]:
+            if at_ms < end:
+                asked = tuple(rng.sample(nodes, NODES))
+                jobs.append(
+                    Job(at_ms, client, account, work, len(jobs), asked, rng.choice([1_000, 4_000]))
+                )
+    for disaster in plan.disasters:  # These deletions are often in the lists, but in no backup.
+        for account in range(0, plan.settings.accounts, 2):
+            at_ms, asked = max(0, disaster.at_ms - rng.randrange(2_000)), _draw_nodes(rng, nodes)
+            client = 2 * CLIENTS + account
+            jobs.append(Job(at_ms, client, account, "delete", len(jobs), asked, 1_000))
+    return replace(plan, jobs=tuple(sorted(jobs, key=lambda job: job.at_ms)), undo_s=undo_s)
 
 
 def _draw_slowness(seed: int) -> tuple[Slowness, ...]:
@@ -286,8 +337,10 @@ def _slow_link(draws: Draws, victims: list[NodeId], _: list[NodeId], hold: int) 
 
 _SIMULATED: Final = kinds_of(*KINDS) - kinds_of(*f.NOT_SIMULATED)
 _LEFT_OUT: Final = {"old-image", "replace"}
-"""Kinds that the simulator does not draw. `old-image` needs a fault that puts the right disk back;
-`lost` is used instead of `replace`, because it is shorter.
+"""The episodes that the simulator does not draw.
+
+`old-image` needs a fault that puts the original disk back. `replace` is left out in favour of the
+shorter episode `lost`.
 """
 _DECK: Final = (
     *(each for each in DECK if each.kinds <= _SIMULATED and each.name not in _LEFT_OUT),

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
+from chaos.sim.keys import Keys
 from chaos.sim.sign_ins import SignInModel
 from cluster import state_hash
 from cluster.schema import (
@@ -30,6 +31,7 @@ from cluster.state_machine.commands import (
     Outcome,
     OutcomeStatus,
     RecordOutcome,
+    UndoOutcome,
     decode_command,
 )
 from cluster.state_machine.log_entry import NORMAL_ENTRY, decode_entry
@@ -79,15 +81,20 @@ class Reference:
         self.outcomes: dict[tuple[int, int], list[tuple[bytes, Outcome]]] = {}
         self.charged: dict[LoggedCharge, tuple[int, int]] = {}
         """The shard and log index of each charge."""
+        self.inherited = 0
+        """How many of the charges in `charged` are not new, but were carried into a new era by a
+        restore or an undo."""
         self.expired: dict[RegistrationId, tuple[int, int]] = {}
         """The shard and log index at which each registration was locked."""
         self.appended: set[Proposal] = set()
         self.refused: set[Proposal] = set()
         """Proposals that their node reported as `NotAppended`."""
         self._sign_ins: defaultdict[RecordId, SignInModel] = defaultdict(SignInModel)
+        self.keys = Keys(world, broken)
         self.resets: list[Reset] = []
         self.ended: dict[RecordId, int] = {}
-        """For each record, the latest era that began without an active key."""
+        """For each record, the latest era that began without an active key, or that began with the
+        destruction of a hidden key."""
         self._sent_at: dict[bytes, int] = {}
         self._unlisted_at: dict[bytes, int] = {}
         """For each attempt, the time at which the last era that counted it ended."""
@@ -103,14 +110,20 @@ class Reference:
                 self.records[shard][record_id] = (first, value)
                 hashes[index] = state_hash.add(hashes[index], record_id, value)
                 self._sign_ins[record_id] = SignInModel.restored(first)
+                self.keys.begin_with(record_id, first)
                 if first.active is None:
                     self.ended[record_id] = first.era
-                    continue
-                registration = RegistrationId(first.active.registration_id)
-                for attempt in first.attempts:
-                    charge = LoggedCharge(record_id, AttemptId(attempt), registration, first.era)
-                    self.charged[charge] = (shard, index)
+                else:
+                    self._inherit_charges(record_id, first.era, shard, index)
         return records
+
+    def _inherit_charges(self, record_id: RecordId, era: int, shard: int, index: int) -> None:
+        """Count the listed attempts as charged in an era that a restore or an undo has begun."""
+        if (key := self.keys.by_record.get(record_id)) is not None:
+            self.inherited += len(key.attempts)
+            for attempt in key.attempts:
+                charge = LoggedCharge(record_id, AttemptId(attempt), RegistrationId(key.id), era)
+                self.charged[charge] = (shard, index)
 
     def commit(self, node: int, shard: ShardId, index: int, voters: Sequence[int]) -> None:
         """Extend the agreed log up to `index`, because `node` treats these entries as committed."""
@@ -162,17 +175,19 @@ class Reference:
             record_id = RecordId(command.record_id)
             before = self.records[shard].get(record_id)
             after, outcome = record.apply(self._rules, before[0] if before else None, command)
+            was_hidden = self.keys.is_hidden(record_id)
+            self.keys.apply(record_id, command, outcome)
             if after is not None and (before is None or after is not before[0]):
                 encoded_after = encode_record(after)
                 old = before[1] if before else None
                 state = state_hash.replace(state, record_id, old, encoded_after)
                 self.records[shard][record_id] = (after, encoded_after)
                 if before is not None and after.era > before[0].era:
-                    self._begin_era(record_id, outcome, after)
+                    self._begin_era(record_id, outcome, after, was_hidden=was_hidden)
                     self._unlisted_at |= dict.fromkeys(before[0].attempts, self._world.now)
             elif isinstance(outcome, DeleteOutcome) and outcome.status is OutcomeStatus.SAME:
-                # Nodes also report a repeated deletion as an ending.
-                self.ended[record_id] = outcome.era + 1
+                # Nodes also report a repeated deletion as an ending, unless a key is hidden.
+                self.ended[record_id] = outcome.era + (not was_hidden)
             model = self._sign_ins[record_id]
             if isinstance(outcome, ChargeOutcome) and not model.charge(command, outcome):
                 self._report_violation(
@@ -184,11 +199,19 @@ class Reference:
         if results:
             self.outcomes[shard, index] = results
 
-    def _begin_era(self, record_id: RecordId, outcome: RecordOutcome, after: Record) -> None:
-        self._sign_ins[record_id].begin_era(has_key=after.active is not None)
-        if after.active is None:
+    def _begin_era(
+        self, record_id: RecordId, outcome: RecordOutcome, after: Record, *, was_hidden: bool
+    ) -> None:
+        if isinstance(outcome, UndoOutcome):
+            if not (model := self._sign_ins[record_id]).fits(after):
+                self._report_violation(f"sign-in: the undo that began era {after.era} lost {model}")
+            return
+        keeps_a_key = after.active is not None and not was_hidden
+        if not self.keys.is_hidden(record_id):
+            self._sign_ins[record_id].begin_era(has_key=keeps_a_key)
+        if not keeps_a_key:
             self.ended[record_id] = after.era
-        else:
+        if after.active is not None:
             self.resets.append(Reset(record_id, outcome, after))
 
     def _record_outcome(
@@ -206,6 +229,8 @@ class Reference:
                 self._check_sent_again(shard, index, outcome.attempt_id)
         elif isinstance(outcome, ExpireOutcome) and outcome.status is OutcomeStatus.DONE:
             self.expired[RegistrationId(outcome.registration_id)] = (shard, index)
+        elif isinstance(outcome, UndoOutcome) and outcome.status is OutcomeStatus.DONE:
+            self._inherit_charges(record_id, outcome.era, shard, index)
 
     def record_sent(self, attempt_id: bytes) -> None:
         """Record that a client sends the attempt now."""

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from chaos.checkers import FinalState, NodeState, judge, progress
 from chaos.local.python_process import spawn_context
 from chaos.sim.api import SimApi
-from chaos.sim.backups import BackupService, BackupStorage
+from chaos.sim.backups import BackupService, BackupStorage, agreed_eras
 from chaos.sim.clients import Clients
 from chaos.sim.inject import Injector
 from chaos.sim.invariants import Invariants
@@ -36,6 +36,7 @@ from chaos.sim.units import MS, SECOND
 from chaos.sim.users import Users
 from chaos.sim.world import World
 from chaos.witness import gathered
+from cluster.limits import UNDO_S
 from cluster.raft.boot import BootRefused
 from cluster.snapshots import compaction
 from cluster.types import NodeId
@@ -74,6 +75,8 @@ class SimTotals(Struct):
     backups: int = 0
     restores: int = 0
     restored_keys: int = 0
+    deleted_keys: dict[str, int] = field(default_factory=dict)
+    """The number of keys that were deleted, brought back or purged, by the kind of event."""
     moves: int = 0
     """The number of starts at which a node changed its number of workers."""
 
@@ -86,6 +89,7 @@ class SimTotals(Struct):
         """Add another run."""
         _sum(self.faults, other.faults)
         _sum(self.operations, other.operations)
+        _sum(self.deleted_keys, other.deleted_keys)
         self.seeds += other.seeds
         self.cluster_seconds += other.cluster_seconds
         self.cpu_seconds += other.cpu_seconds
@@ -112,6 +116,7 @@ def _sum(into: dict[str, int], more: Mapping[str, int]) -> None:
 HEALING_S: Final = 120
 """Virtual seconds within which a healed vault must have leaders and finish all requests."""
 READS_S: Final = 30
+LEDGER_CHECK_NS: Final = 500 * MS
 LOG_CUT_ENTRIES: Final = 40
 LOG_KEEP_ENTRIES: Final = 10
 """The logs are kept short, so that a node that was unavailable for seconds needs a snapshot."""
@@ -189,10 +194,11 @@ class _Life:
             shards=settings.shards,
             limit=settings.limit,
             grace_s=settings.grace_s,
+            undo_s=plan.undo_s,
             delay_ms=plan.delay_ms,
             members=None if inherited is None else inherited.members,
             most_workers=min(plan.workers, settings.shards),
-            late_frames=bool(plan.seed % 2),
+            orphan_frames=bool(plan.seed % 2),
             slowness=plan.slowness,
         )
         self.trace = Trace(world)
@@ -207,7 +213,7 @@ class _Life:
         self._clients = Clients(world, plan, self._api, self._shares, self._injector, self.trace)
         self._users = Users(self._clients)
         self._start = world.now
-        self._at_ms = self._backups = self._listed = 0
+        self._at_ms = self._backups = 0
         if inherited is not None:
             self._restore(inherited)
 
@@ -216,13 +222,12 @@ class _Life:
         self._clients.accounts, self._clients.proof_seeds = remains.accounts, remains.proof_seeds
         errors = load_founders(world, remains.source)
         records = self._reference.begin_with(world.nodes[world.node_ids[0]].store)
-        self._listed = len(self._reference.charged)
+        self._reference.keys.events["hidden by a restore"] += remains.hidden_by_lists(records)
         for error in errors or remains.key_errors(records):
             self._report_violation(error)
         self._shares.restored = {
-            (record.active.registration_id, record.era): remains.guesses
-            for record in records.values()
-            if record.active is not None
+            (key.id, key.list_era): remains.guesses
+            for key in self._reference.keys.by_record.values()
         }
 
     def _report_violation(self, what: str) -> None:
@@ -244,7 +249,7 @@ class _Life:
             cpu_seconds=time.process_time() - began,
             faults=dict(sorted(self._injector.done.items())),
             operations=dict(sorted(clients.outcomes.items())),
-            attempts=len(reference.charged) - self._listed,
+            attempts=len(reference.charged) - reference.inherited,
             evaluations=self._shares.evaluations,
             restarts=self._injector.restarts,
             refusals=self._injector.refusals,
@@ -257,6 +262,7 @@ class _Life:
             backups=self._backups,
             restores=int(self._inherited is not None),
             restored_keys=len(self._shares.restored),
+            deleted_keys=dict(sorted((+reference.keys.events).items())),
         )
         clients.close()
         self._api.close()
@@ -279,6 +285,8 @@ class _Life:
             LyingPeer(world, self._api, self._clients.accounts)
         self._start = world.now
         last_ms = self._schedule()
+        if self._plan.undo_s < UNDO_S:
+            self._check_ledgers()
         if self._disaster is not None:
             self._play_until(self._disaster)
             return
@@ -293,10 +301,25 @@ class _Life:
             HEALING_S,
             "the vault does not recover after the faults",
         )
+        self._await_purges()
         self._read_and_judge()
         self._users.count_guesses()
         for finding in progress.check(self._users.calls, self._plan.least_per_second):
             self._report_violation(f"{finding.check}: {finding}")
+
+    def _check_ledgers(self) -> None:
+        self._reference.keys.check_ledgers(self._reference.last)
+        self._world.at(LEDGER_CHECK_NS, self._check_ledgers)
+
+    def _await_purges(self) -> None:
+        """Wait for the purge of every key that is due, or would be during the final reads."""
+        is_due, world = partial(self._reference.keys.any_due_within, READS_S), self._world
+        if is_due():
+            self._advance(lambda: not is_due() and world.settled(), HEALING_S, "")
+        if is_due() and not self.broken:
+            self._report_violation(
+                f"purge-missing: a key is still hidden {HEALING_S} s after the vault has recovered"
+            )
 
     def _start_nodes(self) -> None:
         world = self._world
@@ -343,10 +366,11 @@ class _Life:
         self.trace.say(0, f"{disaster}")
         self._judge(FinalState())
         self.remains = Remains(
-            members=world.members.restored(disaster.epoch),
+            members=world.members.restored(disaster.epoch, math.ceil(world.median_time_s())),
             storage=storage,
             source=service.last_source(map(self._injector.member, disaster.survivors)),
-            witnessed=service.agreed_endings(),
+            witnessed=agreed_eras(storage.seen),
+            witnessed_hidden=agreed_eras(storage.seen_hidden),
             accounts=clients.accounts,
             proof_seeds=clients.proof_seeds,
             resets=([] if inherited is None else inherited.resets) + self._reference.resets,
@@ -454,7 +478,8 @@ class _Life:
                 f"honest-peer-cut: node {node} cut its links with node {peer}: {reason}"
             )
         given = gathered(self._shares.given)
-        for finding in judge(clients.history.events, given, final, self._settings.limit, restored):
+        events, limit = clients.history.events, self._settings.limit
+        for finding in judge(events, given, final, limit, restored, finalized=True):
             self._report_violation(f"{finding.check}: {finding}")
 
 

@@ -6,7 +6,8 @@ the registration.
 
 In one era of a registration, a seat gives shares for at most `limit` attempts, and at most `limit`
 attempts get the shares of three seats. A further era needs a proof. The first era after a restore
-has the restore's lower limit.
+has the restore's lower limit. An era that an undo has begun counts as part of the one before the
+deletion.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ THRESHOLD = 3
 
 
 class ShareLog:
-    """All shares of a run."""
+    """Records every share that the nodes give in a run, and checks that each was allowed."""
 
     def __init__(self, reference: Reference, limit: int, broken: Callable[[str], None]) -> None:
         self._reference = reference
@@ -42,7 +43,8 @@ class ShareLog:
         self._eras: dict[RegistrationId, set[int]] = defaultdict(set)
         self._proven: dict[RegistrationId, set[int]] = defaultdict(set)
         self._combined: dict[tuple[bytes, AttemptId], bytes] = {}
-        self.given: list[tuple[WitnessedAttempt, int]] = []
+        self.given: dict[tuple[WitnessedAttempt, int], None] = {}
+        """The (attempt, seat) of every share that was given, in order."""
         self.evaluations = 0
         self.restored: dict[tuple[bytes, int], int] = {}
         """The reduced limit of guesses for each (registration, era) that a restore brought back."""
@@ -54,12 +56,12 @@ class ShareLog:
     def count(self, seat: int, attempt: AttemptId, verdict: Give) -> None:
         """Count a share that a seat's HSM has computed."""
         registration, era = verdict.registration_id, verdict.era
-        key = (registration, era, attempt)
-        if seat in self._seats[key]:
-            return
-        self._seats[key].add(seat)
-        self._check_limits(registration, era, attempt, seat)
-        self.given.append((WitnessedAttempt(registration.hex(), era, attempt.hex()), seat))
+        self.given[WitnessedAttempt(registration.hex(), era, attempt.hex()), seat] = None
+        list_era = self._reference.keys.list_eras.get((registration, era), era)
+        seats = self._seats[registration, list_era, attempt]
+        if seat not in seats:
+            seats.add(seat)
+            self._check_limits(registration, list_era, attempt, seat)
 
     def check_evaluation(self, registration: bytes, attempt: AttemptId, evaluation: bytes) -> None:
         """Check that all nodes which combine an attempt's shares get the same element (I5)."""

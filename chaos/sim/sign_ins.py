@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from cluster.state_machine.commands import Attributed, ChargeOutcome, OutcomeStatus
-from cluster.state_machine.record import ExtendedRecord
+from cluster.state_machine.record import ExtendedRecord, HiddenRecord
 
 if TYPE_CHECKING:
     from cluster.state_machine.commands import RecordCommand
@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class SignInModel:
-    """The `auth_time` of the guesses at one account."""
+    """Models which sign-ins have guessed at one account, and which of them are blocked.
+
+    A sign-in is identified by its time, which is the claim `auth_time` of its tokens.
+    """
 
     blocked: list[int] = field(default_factory=list)
     counted: list[int] = field(default_factory=list)
@@ -26,13 +29,21 @@ class SignInModel:
     @classmethod
     def restored(cls, record: Record) -> SignInModel:
         """Return the model of a record that a restore has brought back."""
-        if not isinstance(record, ExtendedRecord):
+        if not isinstance(record, ExtendedRecord | HiddenRecord):
             return cls()
-        known = record.sign_ins
+        known = (record.hidden if isinstance(record, HiddenRecord) else record).sign_ins
         return cls([known.blocked_through], [known.latest] * known.guesses)
 
+    def fits(self, record: Record) -> bool:
+        """Whether the record blocks and counts the same sign-ins as the model."""
+
+        def summary(model: SignInModel) -> tuple[int, int, int]:
+            return max(model.blocked, default=0), max(model.counted, default=0), len(model.counted)
+
+        return summary(self) == summary(self.restored(record))
+
     def begin_era(self, *, has_key: bool) -> None:
-        """Begin a new era, after a proof, an activation, a lock or a deletion."""
+        """Begin a new era, after a proof, an activation, a lock, a final deletion or a purge."""
         self.counted = []
         if not has_key:
             self.blocked = []

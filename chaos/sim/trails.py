@@ -34,4 +34,4 @@ def check_trails(
     earlier = [
         line for node in world.machines for disk in world.disks(node) for line in stored(disk)
     ]
-    return audit.check(history, records, trails, earlier, world.limit, releases=True)
+    return audit.check(history, records, trails, earlier, world.limit)

@@ -61,7 +61,8 @@ class _User(SimClient):
         super().__init__(users.clients, number)
         self._users = users
         self._seats = deque(job.nodes)
-        """The nodes without an open request, the best first."""
+        """The seats to which the user has no open request, in the order in which they will be
+        asked."""
         self._patience_s = PATIENCE_S
         self._error = ""
         self._temporary = True

@@ -93,6 +93,10 @@ class Machine(Protocol):
         """Schedule a call after `delay_ns`. It is dropped if the process ends first."""
         ...
 
+    def median_time_s(self) -> float | None:
+        """The Unix time by the nodes' median clock, once this process has reached a majority."""
+        ...
+
     def spread_doubt(self) -> None:
         """Tell each worker whether another worker suspects that the disk was rolled back."""
         ...
@@ -113,7 +117,7 @@ class SimHsm:
     """The HSM as one process uses it: one operation at a time, in the order of the real queue.
 
     An operation that ends while the HSM is unavailable has failed. A request whose caller has given
-    up before its turn costs no time.
+    up while it waited in the queue costs no time.
     """
 
     def __init__(self, worker: SimWorker) -> None:
@@ -150,7 +154,7 @@ class SimHsm:
         ms: Callable[[], float],
         wanted: Callable[[], bool],
     ) -> None:
-        """Do one operation, if it is still `wanted` when its turn comes."""
+        """Queue one operation. It is skipped if it is no longer `wanted` when the HSM is free."""
         rank = self._node.clock.monotonic_ns() / SECOND - HEAD_START_S[name]
         bisect.insort(self._waiting, _Operation(rank, done, ms, wanted), key=lambda each: each.rank)
         self._start_next()
@@ -229,7 +233,7 @@ class SimWorker:
         network: Network,
         make_host: Callable[..., Host],
     ) -> None:
-        """Make the host of a new process."""
+        """Create the worker's Raft host and its simulated ports, when its process starts."""
         self.hsm = SimHsm(self)
         ports = Ports(
             clock=self.node.clock,
@@ -267,7 +271,10 @@ class SimWorker:
         self.report_moment("received", frame)
 
     def report_moment(self, moment: Moment, what: bytes | Batch = b"") -> None:
-        """Report a step to the functions in `World.moments`, which may raise `Killed`."""
+        """Announce a step of this worker to the watchers in `World.moments`.
+
+        A watcher may raise `Killed`, to crash the node at exactly this step.
+        """
         for watch in self._watchers:
             watch(self, moment, what)
 
@@ -275,6 +282,8 @@ class SimWorker:
         """Give the host a tick, and schedule the next one."""
         if self.host is not None:
             self.space.report_to(self.host)
+            if (median_s := self.node.median_time_s()) is not None:
+                self.host.set_median_time(median_s)
             self.host.on_tick()
             self.node.soon(self.node.clock.real_ns(TICK_MS * MS), self.tick)
 

@@ -6,13 +6,14 @@ gives the same run. Nothing sleeps: the caller advances the time until a conditi
 A link is one TLS connection: its frames arrive once and in order, or the connection is lost. The
 host relies on that for its own items (a Forward that came twice could be refused once and appended
 once, and `charged: no` would be wrong), so these are never duplicated or reordered. Raft must
-tolerate both, so its messages may arrive twice, late and out of order.
+tolerate both, so its messages may be duplicated, delayed and reordered.
 """
 
 from __future__ import annotations
 
 import heapq
 import random
+import statistics
 from functools import partial
 from itertools import permutations
 from typing import TYPE_CHECKING
@@ -22,7 +23,7 @@ from chaos.sim.node import SimNode
 from chaos.sim.units import MS, SECOND
 from cluster.api import Applied, ProposalResult
 from cluster.host.host import Host
-from cluster.levels import LINK_4, LINK_5
+from cluster.limits import UNDO_S
 from cluster.raft.messages import HostFrame, Item, RaftMessages, decode_frame, encode_frame
 from cluster.raft.state import LEADER, Group
 from cluster.raft.worker_frames import split_frame
@@ -44,27 +45,27 @@ in the next term."""
 
 
 def scramble(world: World, a: SimWorker, b: SimWorker, payload: bytes) -> bytes:
-    """Send some Raft messages of a frame late or twice. Return the part that arrives on time."""
+    """Delay or duplicate some Raft messages of a frame. Return the part that arrives on time."""
     frame = decode_frame(payload)
     kept: list[Item] = []
-    late_items: list[Item] = []
+    delayed_items: list[Item] = []
     for item in frame.items:
         if not isinstance(item, RaftMessages):
             kept.append(item)
             continue
         chance = world.random.random()
         if chance < world.reorder:
-            late_items.append(item)
+            delayed_items.append(item)
             continue
         kept.append(item)
         if chance < world.reorder + world.double:
-            late_items.append(item)
-    if not late_items:
+            delayed_items.append(item)
+    if not delayed_items:
         return payload
-    for item in late_items:
-        late = int(world.random.random() ** 3 * MAX_DELAY_MS * MS)
+    for item in delayed_items:
+        delay_ns = int(world.random.random() ** 3 * MAX_DELAY_MS * MS)
         alone = encode_frame(HostFrame(frame.incarnation, [item]))
-        world.arrive(a, b, partial(b.receive, a.id, a.slot, alone), world.now + late)
+        world.arrive(a, b, partial(b.receive, a.id, a.slot, alone), world.now + delay_ns)
     return encode_frame(HostFrame(frame.incarnation, kept))
 
 
@@ -79,8 +80,11 @@ index of the sending worker.
 class World:
     """Five nodes (or three) and the links between them."""
 
-    old_links: frozenset[int] = frozenset()
-    """The nodes that speak only link 4, as release 0.9.0 does."""
+    highest_median_s = 0.0
+    """The highest time that the nodes' median clock has shown.
+
+    That clock can go back when a node with a wrong clock is replaced.
+    """
 
     def __init__(
         self,
@@ -90,11 +94,12 @@ class World:
         shards: int = 2,
         limit: int = 3,
         grace_s: float = 5.0,
+        undo_s: int = UNDO_S,
         delay_ms: tuple[float, float] = (5, 15),
         disk_ms: float = 4,
         members: SimMembers | None = None,
         most_workers: int = 1,
-        late_frames: bool = False,
+        orphan_frames: bool = False,
         slowness: Iterable[Slowness] = (),
     ) -> None:
         self.seed = seed
@@ -130,7 +135,7 @@ class World:
         self.moves = 0
         """The number of starts at which a node changed its number of workers."""
         self.cuts: list[tuple[NodeId, NodeId, str]] = []
-        self.late_frames = late_frames
+        self.orphan_frames = orphan_frames
         """Whether frames of a process that has ended still arrive, as from a socket buffer."""
         self.process_watchers: list[Callable[[SimNode, str], object]] = []
         """Functions to call when a process has started or ended."""
@@ -138,7 +143,7 @@ class World:
         """Functions to call at every step of every node; see `chaos.sim.worker.Moment`."""
         self.observe: list[Callable[[NodeId, NodeId, bytes], object]] = []
         self.make_host: Callable[..., Host] = lambda _worker, *parts, **named: Host(*parts, **named)
-        self.members = members or SimMembers.founded(nodes, shards, limit, grace_s)
+        self.members = members or SimMembers.founded(nodes, shards, limit, grace_s, undo_s)
         """The newest cluster.json."""
         self.outdated: set[NodeId] = set()
         """Nodes that do not get the newest cluster.json, not even when they start."""
@@ -154,6 +159,17 @@ class World:
     def config(self, node_id: int) -> ClusterConfig:
         """The cluster configuration that node `node_id` uses."""
         return self.machines[NodeId(node_id)].members.config(NodeId(node_id))
+
+    def median_time_s(self) -> float:
+        """The Unix time by the lower median of the members' clocks."""
+        median_s = statistics.median_low(node.clock.unix_s() for node in self.nodes.values())
+        self.highest_median_s = max(self.highest_median_s, median_s)
+        return median_s
+
+    def reaches_majority(self, node: NodeId) -> bool:
+        """Whether the node and the peers that it reaches are a majority of the members."""
+        peers = sum(self.connected(node, peer) for peer in self.nodes if peer != node)
+        return 1 + peers > len(self.nodes) // 2
 
     def network_of(self, worker: SimWorker) -> SimNetwork:
         """Return the links of a worker to the other nodes."""
@@ -302,13 +318,16 @@ class World:
         self.arrive(a, b, take, arrival)
 
     def arrive(self, a: SimWorker, b: SimWorker, take: Callable[[], object], arrival: int) -> None:
-        """Call `take` in the receiving process at that time, unless the connection is lost."""
+        """Schedule the delivery of a frame from worker `a` to worker `b` for the time `arrival`.
+
+        The delivery calls `take` in the receiving process, unless the connection is lost by then.
+        """
         source, target, pair = self.machines[a.id], self.machines[b.id], (a.id, b.id)
         process_numbers = (source.process_number, target.process_number)
 
         def arrived() -> None:
             same = target.process_number == process_numbers[1] and (
-                self.late_frames or source.process_number == process_numbers[0]
+                self.orphan_frames or source.process_number == process_numbers[0]
             )
             if not same or not target.up or pair in self.cut_pairs:
                 return
@@ -399,7 +418,10 @@ class World:
     def propose(
         self, node: int, command: Command, *, timeout_s: float = 8.0, shard: int | None = None
     ) -> list[ProposalResult]:
-        """Propose at a node, attributed as a node does; the result is appended to the list."""
+        """Propose a command at a node, with the time stamp that a real node would add.
+
+        Return a list to which the result is appended when it arrives.
+        """
         if isinstance(command, Attributable):
             command = Attributed(command, self.now // MS)
         results: list[ProposalResult] = []
@@ -458,11 +480,6 @@ class SimNetwork:
     def workers_of(self, peer: NodeId) -> int:
         """The peer's number of workers."""
         return len(self.world.machines[peer].workers)
-
-    def version_of(self, peer: NodeId) -> int:
-        """The version of the links to the peer."""
-        is_new = self.world.old_links.isdisjoint((self.worker.id, peer))
-        return LINK_5 if is_new and self.world.reaches(self.worker, peer) else LINK_4
 
     def fetch_snapshot(
         self,

@@ -8,6 +8,6 @@ target_dir=${CARGO_TARGET_DIR:-$clients/../target}
 export IPHONEOS_DEPLOYMENT_TARGET=16.0 MACOSX_DEPLOYMENT_TARGET=13.0
 
 rust=$("$clients/tools.sh" rust "$target")
-(cd "$clients" && PATH=$rust/bin:$PATH cargo rustc --locked --quiet --profile small -p quorumvault-ffi \
+(cd "$clients" && PATH=$rust/bin:$PATH cargo rustc --locked --quiet --ignore-rust-version --profile small -p quorumvault-ffi \
     --crate-type staticlib --target "$target")
 "$clients/ffi/prelink.sh" "$target" "$target_dir/$target/small/libquorumvault.a" "$result"

@@ -22,6 +22,7 @@ CONFORMANCE = (str(Path(sys.executable).with_name("quorumvault")), "conformance"
 
 HOST_SCENARIOS = (
     "wrong-password,oversized-answer,lost-attempt,unsaved-recovery,token-renewal,certificate-*"
+    ",final-deletion"
 )
 """The scenarios that depend most on a package's own code; the others test the shared core."""
 

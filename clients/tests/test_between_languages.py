@@ -68,6 +68,8 @@ QUICK_RELEASED_STATES = (
     ("node", "0.8.0-python-three-attempts"),
     ("python", "0.9.0-core-proof"),
     ("node", "0.9.0-python-attempt"),
+    ("python", "0.10.0-core-attempt"),
+    ("node", "0.10.0-python-three-attempts"),
 )
 
 SIZES = (0, FIRST_PLAIN_BYTES, 2 * SEGMENT_BYTES + 1)
@@ -209,15 +211,15 @@ def test_a_killed_call_is_continued_by_another_language(user, listeners, first, 
     if in_registration.endswith("activation"):  # a first key needs no such request
         user.do(first, "register", "an earlier password")
     relay = user.use(listeners)
-    user.kill_at(in_registration, first, "register", "password")
+    user.kill_at(in_registration, first, "register", "correct horse")
     if in_registration == "after-start":  # nothing is saved yet
-        user.do(second, "register", "password")
+        user.do(second, "register", "correct horse")
     else:
         user.do(second, "resume")
         assert len(relay.sent("start", "request")) == 1
 
-    user.kill_at(in_recovery, first, "recover", "password")
-    assert user.do(second, "recover", "password").backup_key == user.key
+    user.kill_at(in_recovery, first, "recover", "correct horse")
+    assert user.do(second, "recover", "correct horse").backup_key == user.key
     assert len(relay.sent("attempt", "ke1")) == 1
     assert relay.counts == {9}
 
@@ -230,9 +232,9 @@ def test_a_killed_call_is_continued_by_another_language(user, listeners, first, 
     ],
 )
 def test_a_saved_proof_lapses_by_the_devices_clock(user, listeners, tmp_path, language):
-    user.do("python", "register", "password")
+    user.do("python", "register", "correct horse")
     relay, began = user.use(listeners), int(time.time())
-    user.kill_at("after-proof", language, "recover", "password")
+    user.kill_at("after-proof", language, "recover", "correct horse")
     user.do("python", "recover", "typo", device="tablet", outcome="wrong-password")
     file = tmp_path / "phone/state.json"
     state = json.loads(file.read_text())
@@ -240,7 +242,7 @@ def test_a_saved_proof_lapses_by_the_devices_clock(user, listeners, tmp_path, la
     assert began <= typing["used_at"] <= time.time()
     typing["used_at"] -= 2 * 86_400
     file.write_text(json.dumps(state))
-    assert user.do(language, "recover", "password").backup_key == user.key
+    assert user.do(language, "recover", "correct horse").backup_key == user.key
     assert len(relay.sent("proof", "signature")) == 2
 
 
@@ -287,7 +289,7 @@ def test_a_file_of_one_language_opens_in_another(user, tmp_path, first, second, 
 def test_a_passkey_blob_of_one_package_opens_in_another(user, tmp_path, first, second):
     passkey = {"blob": str(tmp_path / "blob"), "secret": os.urandom(32).hex()}
     user.do(first, "add-passkey", outcome="not-registered", **passkey)
-    user.do(first, "register", "password")
+    user.do(first, "register", "correct horse")
     user.do(first, "add-passkey", **passkey)
     user.key, key = "", user.key  # so that the second driver is not told the key
     assert user.do(second, "use-passkey", **passkey).backup_key == key

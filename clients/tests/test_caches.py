@@ -24,7 +24,7 @@ LANGUAGES = [
 ]
 KEPT_IDS = {
     "the id of another call": lambda _: {"X-Request-Id": f"{'0' * 32}.1"},
-    "the id of an SDK before 0.6.0": lambda _: {"X-Request-Id": "0" * 32},
+    "an id that nginx has made": lambda _: {"X-Request-Id": "0" * 32},
     "the id of an earlier request": lambda ids: {"X-Request-Id": ids[0]},
 }
 

@@ -57,3 +57,27 @@ def test_another_key_or_label_is_named_as_a_cause(options):
         by_core("decrypt", by_core("encrypt", b"hello"), **options)
 
     assert error.value.kind == "damaged-file"
+
+
+@pytest.mark.parametrize(
+    ("before", "length", "last"),
+    [(0, FIRST_PLAIN_BYTES - 1, False), (0, FIRST_PLAIN_BYTES + 1, True), (1, 0, True)],
+    ids=["short", "long", "empty"],
+)
+def test_the_framing_gives_no_nonce_for_a_wrong_cut_or_afterwards(before, length, last):
+    handle = invoke("encrypt_framing", KEY)[0]["handle"]
+    for _ in range(before):
+        invoke("next_segment", handle=handle, length=FIRST_PLAIN_BYTES, last=False)
+
+    with pytest.raises(CoreError, match="must fill its room"):
+        invoke("next_segment", handle=handle, length=length, last=last)
+    with pytest.raises(CoreError, match="the handle is closed"):
+        invoke("next_segment", handle=handle, length=1, last=True)
+
+
+def test_the_framing_gives_no_nonce_after_the_last_segment():
+    handle = invoke("encrypt_framing", KEY)[0]["handle"]
+    invoke("next_segment", handle=handle, length=0, last=True)
+
+    with pytest.raises(CoreError, match="the handle is closed"):
+        invoke("next_segment", handle=handle, length=1, last=True)

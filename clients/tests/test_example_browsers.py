@@ -35,6 +35,7 @@ const press = async (selector) => (await shown(selector)).click();
 async function enter(selector, text) {
     const form = await shown(selector);
     for (const input of form.querySelectorAll("input[name]")) input.value = text;
+    form.dispatchEvent(new Event("input"));
     form.requestSubmit();
 }
 async function story() {

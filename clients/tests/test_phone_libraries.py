@@ -42,7 +42,8 @@ pytestmark = [pytest.mark.platform, pytest.mark.timeout(2400)]
 @pytest.fixture(scope="module")
 def archive(tmp_path_factory):
     folder = tmp_path_factory.mktemp("platforms")
-    run("make", "-s", "-C", CLIENTS, "package-apple", f"PLATFORMS={folder}")
+    command = "make", "-s", "-C", CLIENTS, "package-apple", f"PLATFORMS={folder}"
+    run(*command, QUORUMVAULT_OLDER_RUST="yes")
     (found,) = folder.iterdir()
     return found
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import json
 import logging
 import uuid
@@ -17,6 +18,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from clients.tests.support import ROOT, SELECTIONS, check_remote
 from quorumvault import Vault
 from quorumvault._constants import VERSION
+from quorumvault.file_encryption import decrypt_file, encrypt_file
 from tests.support.browser_tab import serving
 from tests.support.waiting import wait_until
 
@@ -268,3 +270,29 @@ def test_a_blob_has_the_documented_format_and_any_change_is_noticed(page):
     use = "(blob) => failure(usePasskey(blob))"
     assert {page.evaluate(use, each) for each in damaged} == {"damaged"}
     assert page.evaluate(use, flipped(0)) == "unknown-version"
+
+
+def test_a_page_without_https_has_no_webcrypto_and_exchanges_files_with_python(page):
+    content, sealed, opened = b"the chat" * 150_000, io.BytesIO(), io.BytesIO()
+    encrypt_file(bytes(KEY), io.BytesIO(content), sealed)
+    origin = "http://chat.test"  # The routes answer every request, so none leaves the browser.
+    package = ROOT / "clients/typescript/dist"
+    page.route("**", lambda route: route.fulfill(path=package / route.request.url.split("/")[-1]))
+    page.route(f"{origin}/", lambda route: route.fulfill(content_type="text/html", body=""))
+    page.route(f"{origin}/file", lambda route: route.fulfill(body=sealed.getvalue()))
+    page.goto(origin)
+
+    again = page.evaluate(
+        """async (key) => {
+            const sdk = await import("/browser.js");
+            const file = (await fetch("/file")).body
+                .pipeThrough(new sdk.DecryptionStream(new Uint8Array(key)))
+                .pipeThrough(new sdk.EncryptionStream(new Uint8Array(key)));
+            return (await new Response(file).bytes()).join();
+        }""",
+        KEY,
+    )
+
+    assert page.evaluate("crypto.subtle") is None
+    decrypt_file(bytes(KEY), io.BytesIO(bytes(map(int, again.split(",")))), opened)
+    assert opened.getvalue() == content

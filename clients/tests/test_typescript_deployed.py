@@ -259,8 +259,9 @@ def test_the_streams_run_in_a_worker_of_the_app(app):
     )
     body = """
         const [worker, key] = [new Worker("/files.js", { type: "module" }), new Uint8Array(32)];
-        worker.postMessage({ file: new Blob(["the chat"]), key });
+        const text = Array.from({ length: 600_000 }, (_, number) => number).join(); // 4 segments
+        worker.postMessage({ file: new Blob([text]), key });
         const { data } = await new Promise((resolve) => { worker.onmessage = resolve; });
         const chat = new Blob([data]).stream().pipeThrough(new sdk.DecryptionStream(key));
-        return new Response(chat).text();"""
-    assert app.run(body) == "the chat"
+        return (await new Response(chat).text()) === text;"""
+    assert app.run(body) is True

@@ -140,7 +140,7 @@ def test_no_result_prints_its_key_and_the_key_is_an_ordinary_array(vault, tmp_pa
         const vault = await sdk.Vault.open({ connection, account: "printed", token, storage });
         const backupKey = new Uint8Array(32).fill(173);
         const results = [
-            await vault.register("a", { backupKey }),
+            await vault.register("a", { backupKey, allowWeakPassword: true }),
             await vault.recover("a"),
             await vault.changePassword("a", "b", { allowWeakPassword: true }),
         ];

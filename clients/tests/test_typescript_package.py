@@ -16,6 +16,7 @@ from quorumvault_admin import app_file
 
 pytestmark = pytest.mark.slow
 
+GUIDE = "docs/apps/integrate.md"
 MAX_COMPRESSED_WASM_BYTES = 400_000
 
 
@@ -39,14 +40,22 @@ def ivan(vault):
 
 def test_the_example_runs_in_node(app, vault, ivan, tmp_path):
     variables = {"TOKEN": vault.token("ivan"), "XDG_STATE_HOME": str(tmp_path)}
-    (app / "connection.json").write_text(json.dumps(app_file.content(vault.connection_file)))
+    (app / "app.json").write_text(json.dumps(app_file.content(vault.connection_file)))
     assert run(app, "node", "app.js", **variables) == "the chat"
+    assert ivan.status().state == "active"
+
+
+def test_the_program_of_the_guide_recovers_the_key_after_a_wrong_guess(app, vault, ivan):
+    (app / "app.json").write_text(json.dumps(app_file.content(vault.connection_file)))
+    (app / "first.mjs").write_text(first_example(GUIDE, "js"))
+    output = run(app, "node", "first.mjs", TOKEN=vault.token("ivan"))
+    assert output == "Guesses left: 9\nSame key: true"
     assert ivan.status().state == "active"
 
 
 def test_the_example_runs_in_chromium_after_the_bundler(app, vault, ivan, site, browser):
     bundle(app, f"--define:process.env.TOKEN={json.dumps(vault.token('ivan'))}")
-    shutil.copy(vault.connection_file, app / "public/connection.json")
+    shutil.copy(vault.connection_file, app / "public/app.json")
     (app / "public/index.html").write_text("<!doctype html>")
 
     with browser.new_context(ignore_https_errors=True) as context:

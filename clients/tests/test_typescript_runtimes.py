@@ -1,15 +1,21 @@
-"""Node and Deno accept every chain that they can verify, and Deno needs no `--allow-sys`."""
+"""Node and Deno accept every chain that they can verify, and open the files of every release.
+
+Deno needs no `--allow-sys`.
+"""
 
 from __future__ import annotations
 
 import itertools
 import json
+import lzma
+from pathlib import Path
 
 import pytest
 
 from clients.tests.support import tools
 from clients.tests.typescript_devices import PACKAGE, listening
 from clients.tests.typescript_project import run
+from tests.support.releases import folder_name, since
 
 pytestmark = [pytest.mark.slow, pytest.mark.gate]
 
@@ -125,3 +131,24 @@ def test_two_calls_at_once_need_no_facts_about_the_machine(execute):
         const check = (password) => sdk.createPasswordCheck(password, new Uint8Array(32));
         console.log((await Promise.all(["a", "b"].map(check))).length);"""
     assert execute(program) == "2"
+
+
+@pytest.mark.parametrize("release", since("0.3.0"))
+def test_the_files_of_a_release_open_and_are_encrypted_again(execute, tmp_path, release):
+    folder = Path(__file__).with_name(folder_name(release))
+    facts = json.loads((folder / "files.json").read_text())
+    for name in facts["files"]:
+        (tmp_path / name).write_bytes(lzma.decompress((folder / f"{name}.xz").read_bytes()))
+    program = """
+        const { readFileSync } = await import("node:fs");
+        const { Buffer } = await import("node:buffer");
+        const key = Buffer.from(given.key, "hex");
+        for (const [name, { associated_data: associatedData }] of Object.entries(given.files)) {
+            const opened = new Blob([readFileSync(name)]).stream()
+                .pipeThrough(new sdk.DecryptionStream(key, { associatedData }))
+                .pipeThrough(new sdk.EncryptionStream(key))
+                .pipeThrough(new sdk.DecryptionStream(key));
+            const bytes = await new Response(opened).arrayBuffer();
+            console.log(Buffer.from(await crypto.subtle.digest("SHA-256", bytes)).toString("hex"));
+        }"""
+    assert execute(program, facts).split() == [each["sha256"] for each in facts["files"].values()]

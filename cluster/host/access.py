@@ -1,6 +1,7 @@
-"""Judges whether clients get through to this node, and to the vault (state-machine.md, Grace).
+"""Judges whether clients can use this node, and the vault (state-machine.md, Grace).
 
-Each node speaks only for itself, so what a peer claims changes the count by one at most.
+Each node reports only its own access level, so a lying peer changes the number of usable nodes by
+at most one.
 """
 
 from __future__ import annotations
@@ -18,7 +19,10 @@ if TYPE_CHECKING:
 
 
 def disk_refuses(core: HostState, now: int) -> bool:
-    """A node with a slow disk sends clients away if they can do without it, or it is too slow."""
+    """Whether this node refuses clients because its disk is slow.
+
+    It does so if enough faster nodes can serve them, or if a write takes over MAX_DELAY_MS.
+    """
     if not core.disk.is_slow(now):
         return False
     faster = sum(
@@ -33,7 +37,7 @@ def disk_refuses(core: HostState, now: int) -> bool:
 
 
 def own_access(core: HostState, now: int) -> Access:
-    """How clients fare at this node, provided that it is a share server."""
+    """Return how well clients can use this node, assuming that it is able to give shares."""
     if (
         core.stopping
         or core.drained
@@ -48,7 +52,11 @@ def own_access(core: HostState, now: int) -> Access:
 
 
 def shard_access(parts: HostComponents, group: Group, now: int) -> Access:
-    """How clients fare at the worst of the three best nodes of the shard."""
+    """Return how well clients can use the shard.
+
+    A login needs `threshold` nodes, so this is the worst access level among the best `threshold`
+    nodes that give shares.
+    """
     core = parts.core
     if not core.hears_leader(group, now):
         return Access.CLOSED

@@ -46,7 +46,7 @@ NONCE_BYTES = 16
 
 
 class HostComponents:
-    """The parts of one host. PeerMessaging, ReadyHandler and HostTimers use this class."""
+    """Builds and holds the parts of one Raft host, so that the steps of a turn can use them."""
 
     def __init__(
         self,
@@ -131,7 +131,7 @@ def _make_state(
 
 
 def _make_raft(node_id: NodeId, groups: tuple[GroupState, ...]) -> MultiRaft:
-    """raft-rs with all shards as they were stored. It must be used from this thread only."""
+    """Create the raft-rs engine from the shards' stored state. Only this thread may use it."""
     raft = MultiRaft(
         node_id,
         heartbeat_tick=limits.HEARTBEAT_TICKS,
@@ -171,6 +171,7 @@ def _make_machine(core: HostState, rules: Rules, state: BootState) -> StateMachi
     )
     for group in state.groups:
         machine.grace[group.shard].load(dict(group.full))
+        machine.hidden[group.shard].load(group.hidden)
         machine.states[group.shard] = dict(group.states)
         core.overlay.shards[group.shard].size = group.size
         machine.endings[group.shard].load(group.row.applied, group.ended)

@@ -1,4 +1,7 @@
-"""Lets the grace periods run and, as the leader, locks the records whose period is over (I3)."""
+"""Times the grace periods of records that have no guesses left (I3).
+
+When a period is over, the shard's leader proposes to lock the record.
+"""
 
 from __future__ import annotations
 
@@ -25,18 +28,22 @@ if TYPE_CHECKING:
 
 
 class Expiry:
-    """Ends the grace periods of one host."""
+    """Advances the grace periods on one host, and proposes Expire for those that are over."""
 
     def __init__(self, parts: HostComponents) -> None:
         self._parts = parts
         self._core = parts.core
         self._grace_ns = int(parts.core.config.grace_s * SECOND) + GRACE_STEP_NS
-        """One step more, because a record's first step began before its list was full."""
+        """The grace period plus one step of its clock, because the step in which a record became
+        exhausted had already begun."""
         self._counted_at = parts.core.now()
         self._proposed: set[RecordId] = set()
 
     def tick(self, now: int) -> None:
-        """Count the time since the last step, unless this process was paused for it."""
+        """Advance the grace periods by the elapsed time, and propose Expire where one is over.
+
+        A long pause of this process counts only as GRACE_STEP_NS.
+        """
         elapsed_ns = now - self._counted_at
         if elapsed_ns <= GRACE_STEP_NS - TICK_MS * MS:  # so that no step is longer
             return
@@ -53,7 +60,7 @@ class Expiry:
                         self._propose(record_id, era)
 
     def _propose(self, record_id: RecordId, era: int) -> None:
-        """If the command is lost, the record is still overdue in a later step."""
+        """Propose to lock the record. If the command is lost, a later tick proposes it again."""
         expire, core = Expire(record_id, era), self._core
         at_ms = int(core.ports.clock.unix_s() * 1000)
         self._proposed.add(record_id)

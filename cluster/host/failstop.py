@@ -1,4 +1,4 @@
-"""Ends the node at the first exception that leaves its Raft host (I8, I9).
+"""Ends the node at the first exception that its Raft host raises (I8, I9).
 
 After an exception the state of a host may be half changed. A request handler could turn the
 exception into an error answer and go on with that state; so all calls go through `FailStop`.
@@ -64,12 +64,12 @@ class FailStop:
         return reason
 
     def fail(self, reason: str) -> None:
-        """End the node."""
+        """Mark the host as stopped, and end the process with `reason`."""
         self.stopped = True
         self._on_fatal(reason)
 
     def guarded(self, host: T) -> T:
-        """`host`, to hand to other code: each of its methods is called through `run`."""
+        """Return a proxy for `host` that calls each of its methods through `run`."""
         return cast("T", _Guarded(host, self))
 
 

@@ -62,6 +62,7 @@ if TYPE_CHECKING:
     from cluster.ports import Ports
     from cluster.raft.boot import BootState
     from cluster.raft.proposals import Waiter
+    from cluster.state_machine.apply import KeyChange
     from cluster.state_machine.commands import Command, RecordCommand
     from cluster.state_machine.endings import Journal
     from cluster.state_machine.ledger import LedgerRow
@@ -87,10 +88,11 @@ class Host:
         nonce: bytes | None = None,
         on_doubt: Callable[[bool], None] = lambda _doubt: None,
     ) -> None:
-        """Make the host; the keywords are for a node with several workers.
+        """Create the host. `nonce` and `on_doubt` are only for a node with several workers.
 
-        All workers of a start must have the same `nonce` and `state.incarnation`. `on_doubt` is
-        called when this worker's state becomes contradicted, and when that is settled.
+        All workers that start together must have the same `nonce` and `state.incarnation`.
+        `on_doubt` is called when a peer contradicts this worker's state, and again when the
+        contradiction is resolved.
         """
         self._on_doubt = on_doubt
         self._in_doubt = False
@@ -100,7 +102,7 @@ class Host:
         self._parts = HostComponents(config, state, ports, self._call_soon, self._on_durable, nonce)
         self._core = self._parts.core
         self._messaging = PeerMessaging(self._parts)
-        self._ready_handler = ReadyHandler(self._parts, self._messaging)
+        self._ready_handler = ReadyHandler(self._parts)
         self._timers = HostTimers(self._parts, self._messaging)
         self._stamped = False
         """The HSM has recorded this start. Until then, a copy of the disk from before the start
@@ -138,7 +140,10 @@ class Host:
         durability.write_or_defer(core.now())
 
     def _on_durable(self, rows: list[RecordId] | None) -> None:
-        """A batch is durable. After the first one, the HSM can get the stamp of this start."""
+        """Handle a batch that has reached the disk, and notify the watchers of its ledger rows.
+
+        After the first batch, this also records the node's start in the HSM stamp.
+        """
         if not self._stamped:
             self._stamp_start()
         self._parts.watchers.notify(rows)
@@ -162,7 +167,7 @@ class Host:
                 self._core.ports.wake()
 
     def on_link_up(self, peer: NodeId) -> None:
-        """Frames to `peer` can be sent."""
+        """Greet a peer whose link has come up, and send the commands that were waiting for it."""
         self._messaging.link_up(peer, greet=self._stamped)
         self._parts.proposals.reconnected(peer)
         for group in self._core.groups.values():
@@ -171,7 +176,7 @@ class Host:
         self._core.ports.wake()
 
     def on_link_down(self, peer: NodeId) -> None:
-        """Frames to `peer` can no longer be sent."""
+        """Drop the queued frames of a peer whose link is lost, and give up transfers with it."""
         self._messaging.link_down(peer)
         if self._parts.start_check.passed:
             self._messaging.report_unreachable(peer)
@@ -215,7 +220,10 @@ class Host:
             call()
 
     def _make_batch(self, now: int) -> bool:
-        """Take the Readies, deliver the outcomes, and write; True if more is left to do."""
+        """Put the pending work of raft-rs in a batch, deliver the outcomes, and start the write.
+
+        Returns True if raft-rs has more work that can be taken at once.
+        """
         parts = self._parts
         parts.spare_slots.clear_next()
         if self._core.room is not SpaceLevel.FULL:
@@ -249,9 +257,10 @@ class Host:
         self._calls.clear()
 
     def halt(self) -> None:
-        """Write, acknowledge and share nothing until the next start: the store is gone (I4, I9).
+        """Stop writing, acknowledging and giving shares, because the store's file is gone (I4, I9).
 
-        To its peers the host is dead. It still reports its status, and proposals time out.
+        This lasts until the next start. To its peers the host looks dead. It still reports its
+        status, and proposals time out.
         """
         self._core.halted = True
         self._stamped = False
@@ -273,32 +282,34 @@ class Host:
         return self._parts.router.propose(command, timeout_s=timeout_s, done=done, shard=shard)
 
     def add_waiting(self, record_id: RecordId, peer: NodeId) -> None:
-        """The peer waits for the record's command that is proposed now, or was before.
+        """Record that a peer waits for the record's present or most recent command to be committed.
 
-        The leader then sends it the entry and its commit at once.
+        The leader then sends that peer the entry and its commit at once.
         """
         self._parts.proposals.add_waiting(self._shard_of(record_id), [peer])
         self._core.ports.wake()
 
     def view(self, record_id: RecordId) -> tuple[Record | None, Index]:
-        """The record as this node has applied it, and the applied index of its shard."""
+        """Return the record as this node has applied it, and the applied index of its shard."""
         shard = self._shard_of(record_id)
         record = self._core.overlay.record(shard, record_id)
         return record, Index(self._core.groups[shard].applied)
 
     def vouch(self, record_id: RecordId) -> tuple[NodeId, ...] | None:
-        """The shard's voters, if this node vouches that the record is in its first era (I7)."""
+        """Return the shard's voters if this node can confirm that the account never had a key (I7).
+
+        Otherwise return None. See `cluster.raft.vouching`.
+        """
         group = self._core.groups[self._shard_of(record_id)]
         return (
             vouch(self._core, group, record_id) if self._parts.shares.serves(group.shard) else None
         )
 
-    def link_version(self, peer: NodeId) -> int:
-        """See `Network.version_of`."""
-        return self._core.ports.network.version_of(peer)
-
     def may_be_late(self, record_id: RecordId, attempt_id: AttemptId, sent_after_ns: int) -> bool:
-        """Whether a request that was sent after this moment may be a late copy (I5)."""
+        """Whether a request may be a duplicate that arrives after its attempt's era has ended (I5).
+
+        The request is known to have been sent after `sent_after_ns`. See `late_copies.py`.
+        """
         return self._parts.late_copies.suspects(
             self._shard_of(record_id), attempt_id, sent_after_ns
         )
@@ -307,21 +318,32 @@ class Host:
         return ShardId(shard_of(record_id, self._core.config.shards))
 
     def endings(self) -> dict[int, Journal]:
-        """The locks and deletions of each shard, as this node has applied them."""
+        """Return each shard's journal of the records that were locked or deleted."""
         return self._parts.machine.endings
 
     def expect(self, command: RecordCommand, asker: Asker) -> None:
-        """Say who asks for a command that is about to be proposed, for the audit trail."""
+        """Remember who requested a command, for the audit trail. Call this before proposing it."""
         self._core.overlay.outbox.expect(command, asker)
 
+    def report_key_changes(self, count: Callable[[str, KeyChange], None]) -> None:
+        """Have `count(tenant, change)` called whenever a command changes an account's key.
+
+        Only commands that were passed to `expect` are reported, even if their client has
+        disconnected. Moves to another vault and test accounts are left out.
+        """
+        self._parts.machine.on_key_change = count
+
     def pending_events(self, after: Mapping[int, Position], limit: int) -> Pending:
-        """The account events for the audit trail: at most `limit` of each shard."""
+        """Return up to `limit` account events of each shard that the audit trail still lacks."""
         applied = {shard: group.durable_applied for shard, group in self._core.groups.items()}
         return self._core.overlay.outbox.pending(after, applied, limit)
 
     def release_events(self, positions: Mapping[int, Position], head: bytes) -> None:
-        """With the next batch, delete the events that the audit trail has, and store its head."""
-        self._core.overlay.outbox.release(self._parts.durability.batch, positions, head)
+        """Delete the events up to `positions`, which the audit trail has recorded.
+
+        The next batch does that, and also stores `head`, which identifies the trail's last line.
+        """
+        self._core.overlay.outbox.delete_recorded(self._parts.durability.batch, positions, head)
 
     def ledger_row(self, record_id: RecordId) -> LedgerRow | None:
         """This node's durable ledger row."""
@@ -332,7 +354,7 @@ class Host:
         return self._parts.shares.verdict(self._shard_of(record_id), record_id, era, attempt_id)
 
     def sync_ledger_row(self, record_id: RecordId) -> None:
-        """Make the record's ledger row durable soon: a share waits for it."""
+        """Write the record's ledger row to disk soon, because a share request waits for it."""
         if record_id in self._core.overlay.ledger_changed and not self._parts.durability.busy:
             self._parts.durability.require_sync()
             self._core.ports.wake()
@@ -345,11 +367,11 @@ class Host:
         return self._parts.watchers.watch(record_id, callback)
 
     def share_servers(self, shard: ShardId) -> list[ShareServer]:
-        """The nodes that give shares of the shard: one for each seat, the first to ask first."""
+        """Return the nodes that give shares of the shard, one per seat, the best to ask first."""
         return self._parts.shares.servers(shard)
 
     def fewest_share_servers(self) -> int:
-        """The number of share servers of the shard that has the fewest."""
+        """Return the lowest number, over all shards, of nodes that can give shares."""
         return self._parts.shares.fewest_servers()
 
     def nodes_heard(self) -> int:
@@ -369,7 +391,10 @@ class Host:
         self._core.ports.wake()
 
     def set_sibling_doubt(self, *, doubt: bool) -> None:
-        """Give no shares while any other worker of this node is in doubt (I9)."""
+        """Tell the host whether a peer contradicts the state of another worker of this node.
+
+        While that is so, this worker gives no shares either (I9).
+        """
         self._core.sibling_in_doubt = doubt
 
     def set_room(self, room: SpaceLevel) -> None:
@@ -425,36 +450,51 @@ class Host:
         return status(self._parts, waiting_for=unstamped or self._parts.start_check.waiting_for)
 
     def drain(self, done: Callable[[], None]) -> None:
-        """Refuse new proposals and hand leadership over, before the node stops.
+        """Refuse new proposals and transfer all leadership to other nodes, before this node stops.
 
-        `done` is called when this node leads nothing, or after 5 s.
+        `done` is called when this node leads no shard, or after 5 s.
         """
         self._core.stopping = True
         self._parts.leadership.drain(done)
         self._core.ports.wake()
 
     def set_drained(self, *, drained: bool) -> None:
-        """Avoid leadership, or stop avoiding it.
+        """Tell the host whether an operator has drained this node, so that it avoids leadership.
 
-        The node still votes, gives shares and proposes. It keeps a shard that no other node can
-        lead.
+        A drained node still votes, gives shares and proposes. It keeps a shard that no other node
+        can lead.
         """
         self._core.drained = drained
         self._core.ports.wake()
 
     def set_certificate(self, *, valid: bool) -> None:
-        """Avoid leadership while the certificate is invalid: a lost link would not come back."""
+        """Tell the host whether this node's certificate is valid.
+
+        While it is invalid, the node avoids leadership, because it could not reopen a lost link.
+        """
         self._core.certificate_valid = valid
 
     def set_overloaded(self, *, overloaded: bool) -> None:
-        """Tell the host whether this worker is turning the calls of many accounts away."""
+        """Tell the host whether overload makes this worker refuse the calls of many accounts."""
         if self._core.overloaded:
             self._core.overloaded_until = self._core.now() + OVERLOAD_HOLD_NS
         self._core.overloaded = overloaded
 
     def set_access(self, access: Access) -> None:
-        """Tell the host whether faults that it cannot see keep clients from using this node."""
+        """Tell the host how well clients can use this node, given faults outside the host."""
         self._core.access = access
+
+    def set_median_time(self, unix_s: float) -> None:
+        """Tell the host the present time by the median of the nodes' clocks."""
+        self._core.median_clock_ns = int(unix_s * SECOND) - self._core.now()
+
+    def median_time_ms(self) -> int | None:
+        """Return the Unix time in milliseconds by the median of the nodes' clocks, if known."""
+        return self._core.median_time_ms()
+
+    def level(self) -> int:
+        """Return the format level in which this node writes its stored data."""
+        return self._core.config.level
 
     def transfer(self, shard: int, to: int, done: Callable[[TransferResult], None]) -> None:
         """Transfer a shard that this node leads to node `to`; `done` is called within 5 s."""

@@ -15,7 +15,19 @@ import msgspec
 
 from cluster.membership.changes import change_error, decode_change
 from cluster.next_step import replace_node
-from cluster.raft.messages import FrameError, RaftHeader
+from cluster.raft.messages import (
+    APPEND,
+    APPEND_RESPONSE,
+    HEARTBEAT,
+    HEARTBEAT_RESPONSE,
+    PRE_VOTE_REQUEST,
+    PRE_VOTE_RESPONSE,
+    SNAPSHOT,
+    VOTE_REQUEST,
+    VOTE_RESPONSE,
+    FrameError,
+    RaftHeader,
+)
 from cluster.raft.state import LEADER
 from cluster.state_machine.log_entry import NORMAL_ENTRY, check_entry
 from cluster.storage.disk_space import SpaceLevel
@@ -27,16 +39,6 @@ if TYPE_CHECKING:
     from cluster.snapshots.receiver import SnapshotReceiver
     from cluster.types import ShardId
 
-APPEND = 3
-APPEND_RESPONSE = 4
-VOTE_REQUEST = 5
-VOTE_RESPONSE = 6
-SNAPSHOT = 7
-HEARTBEAT = 8
-HEARTBEAT_RESPONSE = 9
-PRE_VOTE_REQUEST = 17
-PRE_VOTE_RESPONSE = 18
-
 
 class InboundRaft:
     """Takes the Raft messages for one host."""
@@ -47,9 +49,11 @@ class InboundRaft:
         self._waits = waits
 
     def step_all(self, peer: Peer, messages: list[tuple[int, bytes]]) -> None:
-        """Check and step the messages in order: a check may depend on the message before.
+        """Check a peer's Raft messages and pass them to raft-rs, in order.
 
-        The crate steps those to which no rule below can apply, and stops at any other.
+        The order matters, because a check may depend on the message before. For speed, the Rust
+        crate handles the messages that need none of this file's checks, and returns at the first
+        one that does.
         """
         core, position = self._core, 0
         while position < len(messages):
@@ -86,7 +90,10 @@ class InboundRaft:
             self._receiver.on_offer(peer.node_id, self._core.groups[shard], manifest, snapshot)
 
     def _watch_election(self, shard: ShardId, header: RaftHeader) -> None:
-        """Nobody waits for a candidate whose log is too short to get this node's vote."""
+        """Report an election message to `QuorumWaits`, which may give the election more time.
+
+        A candidate gets no more time if its log is too short to win this node's vote.
+        """
         group = self._core.groups[shard]
         if header.kind in (VOTE_RESPONSE, PRE_VOTE_RESPONSE) or (
             header.kind in (VOTE_REQUEST, PRE_VOTE_REQUEST)
@@ -108,10 +115,10 @@ class InboundRaft:
             raise FrameError(f"an entry is not understood by this version ({error})") from error
 
     def _rules_out(self, peer: Peer, shard: ShardId, kind: int, data: bytes) -> bool:
-        """True, with an alarm, if this node's cluster file rules out a change of members.
+        """Return True and raise an alarm if a membership change conflicts with the cluster file.
 
-        The message is then dropped: a node that lacks entries can catch up, one with a wrong change
-        of members cannot.
+        The message is then dropped. A node that lacks entries can catch up later, but a node that
+        has accepted a wrong membership change cannot recover.
         """
         change = decode_change(kind, data)
         if change is None:

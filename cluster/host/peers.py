@@ -1,8 +1,8 @@
 """Receives the peers' frames at the beginning of a turn, and sends frames at its end.
 
-A peer's frames are taken only after its Hello was accepted since this node started, and only frames
-of that incarnation: a frame from before a restart must not be taken for a new one. A frame that
-this version does not know cuts the link (I9).
+A peer's frames are accepted only after its greeting, the Hello. They must carry the same
+*incarnation*, which is the number of the peer's start, so that a frame from before a restart is not
+mistaken for a new one. A frame that this version does not know cuts the link (I9).
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final, assert_never
 from msgspec.structs import replace
 
 from cluster.host.access import own_access
-from cluster.levels import LINK_4, LINK_5
 from cluster.limits import (
     HEARTBEAT_TICKS,
     MARKS_AGAIN_NS,
@@ -35,7 +34,6 @@ from cluster.raft.messages import (
     Nack,
     Pong,
     RaftMessages,
-    RoutineFrame,
     SnapshotProgress,
     StatusHeartbeat,
     Waiting,
@@ -43,19 +41,21 @@ from cluster.raft.messages import (
     decode_frame,
     shard_bits,
 )
+from cluster.raft.replication import queue_status, send_due
 from cluster.raft.state import LEADER, UNKNOWN_CONDITION
 from cluster.state_hash import encode_hash
 from cluster.types import Access, ShardId
 
 if TYPE_CHECKING:
     from cluster.host.components import HostComponents
-    from cluster.raft.messages import HashPoint, Item
+    from cluster.raft.messages import Item
     from cluster.raft.state import Peer
     from cluster.schema import ShardMark
     from cluster.types import NodeId
 
 MAX_TIME_NS: Final = 2**63 - 1
-"""The most that a frame can hold; a peer may send any time."""
+"""The largest time that a frame can hold. Answers are capped at it, because a peer may send any
+time."""
 
 
 class PeerMessaging:
@@ -71,17 +71,19 @@ class PeerMessaging:
         self._status: StatusHeartbeat | None = None
         self._condition = Condition(Access.OPEN, 0)
         self._hears_all = False
-        """While a peer is silent, the quorum has less margin, and so no message waits."""
+        """Whether every peer is connected and has sent a status heartbeat recently."""
 
     # ---- links
 
     def link_up(self, peer_id: NodeId, *, greet: bool) -> None:
-        """Frames to the peer can be sent."""
+        """Mark the peer as connected, and queue this node's log positions for it.
+
+        With `greet`, also queue a Hello.
+        """
         peer = self._core.peers.get(peer_id)
         if peer is None:
             return  # it was replaced meanwhile
         peer.connected = True
-        peer.version = self._core.ports.network.version_of(peer_id)
         peer.well_since = self._core.now()
         peer.welcomed = False
         self._queue_all_marks(peer)
@@ -89,12 +91,12 @@ class PeerMessaging:
             peer.outbox.greet(self._hello)
 
     def link_down(self, peer_id: NodeId) -> None:
-        """Frames to the peer can no longer be sent."""
+        """Mark the peer as disconnected, and drop its unsent messages and measured answer times."""
         peer = self._core.peers.get(peer_id)
         if peer is None:
             return
         peer.connected = self._hears_all = False
-        peer.version, peer.answers = LINK_4, AnswerTime()
+        peer.answers = AnswerTime()
         peer.rtt_ns = peer.pong_offset = peer.unsent_status = None
         peer.outbox.take(self._incarnation)
         peer.unsent_marks.clear()
@@ -111,7 +113,7 @@ class PeerMessaging:
     # ---- out
 
     def tick(self, now: int) -> None:
-        """Queue what is due."""
+        """Update the peers' health, and queue this node's status messages if they are due."""
         self._hears_all = True
         for peer in self._core.peers.values():
             peer.tick(now)
@@ -121,7 +123,10 @@ class PeerMessaging:
         self._update_condition(now)
 
     def _update_condition(self, now: int) -> None:
-        """Report a change at once. During slow writes, the report also replaces the heartbeats."""
+        """Send this node's `Condition` to all peers as soon as it changes.
+
+        While writes are slow, it is also sent in place of the Raft heartbeats that they hold up.
+        """
         core, before = self._core, self._condition
         self._condition = Condition(own_access(core, now), core.disk.write_ms)
         changed = self._condition != before
@@ -151,37 +156,19 @@ class PeerMessaging:
             if peer.connected:
                 if not peer.welcomed:
                     peer.outbox.greet(self._hello)
-                peer.unsent_status = status
-                peer.outbox.urgent |= status != self._status
+                queue_status(peer, status, has_changed=status != self._status)
         self._status = status
         if now >= self._next_marks:
             self._next_marks = now + MARKS_AGAIN_NS
             for peer in core.peers.values():
                 self._queue_all_marks(peer)
 
-    def send_hashes(self, points: list[HashPoint]) -> None:
-        """Report this node's state hashes."""
-        if points:
-            for peer in self._core.peers.values():
-                if peer.connected:
-                    peer.outbox.add(HashReport(points), 48 * len(points), urgent=False)
-
     def flush(self) -> None:
-        """Send the outboxes that cannot wait.
+        """Send the queued messages of each peer that has an urgent or overdue one."""
+        send_due(self._core.peers.values(), self._send, hears_all=self._hears_all)
 
-        A frame costs both nodes more than its items. So whatever nobody waits for travels with the
-        next frame, within one heartbeat period. While any peer is silent, only marks and an
-        unchanged status wait, because one late answer could then make the leader step down.
-        """
-        for peer in self._core.peers.values():
-            if peer.outbox and not self._hears_all:
-                peer.outbox.urgent = True
-            if peer.outbox.urgent or peer.quiet_ticks >= HEARTBEAT_TICKS:
-                self._send(peer)
-
-    def _send(self, peer: Peer) -> None:
+    def _send(self, peer: Peer, kind: type[HostFrame]) -> None:
         core, outbox = self._core, peer.outbox
-        is_routine = not (outbox.urgent or outbox.has_entries) and peer.version >= LINK_5
         if peer.unsent_status is not None:
             outbox.add(replace(peer.unsent_status, sent_ns=core.now()))
             self._queue_condition(peer)
@@ -193,7 +180,7 @@ class PeerMessaging:
             sent, peer.unsent_marks = peer.unsent_marks, {}
             outbox.add(Marks(list(sent.values())), 24 * len(sent))
         peer.answers.sent(core.now())
-        for frame in outbox.take(self._incarnation, RoutineFrame if is_routine else HostFrame):
+        for frame in outbox.take(self._incarnation, kind):
             peer.quiet_ticks = 0
             if peer.connected and core.ports.network.send(peer.node_id, frame):
                 core.counters.frames_sent += 1
@@ -222,7 +209,7 @@ class PeerMessaging:
         peer.inbox_bytes += len(payload)
 
     def receive(self) -> bool:
-        """Handle frames, in turns from all peers; True if some are left."""
+        """Handle queued frames, one from each peer at a time; return True if some are left."""
         taken = 0
         waiting = [peer for peer in self._core.peers.values() if peer.inbox]
         while waiting and taken < TURN_INPUT_BYTES:

@@ -1,7 +1,8 @@
 """Moves the contents of each Ready into the batch, and then delivers the outcomes.
 
-A Ready is handled in this order: term and vote, snapshot, new entries, committed entries, messages.
-Each of these builds on the state that the one before has left.
+A *Ready* is the work that raft-rs hands out for one shard. It is handled in this order: term and
+vote, snapshot, new entries, committed entries, messages. Each of these builds on the state that the
+one before has left.
 
 Most messages must wait until the batch is durable (`cluster.raft.durability`). A leader's messages
 need not: raft-rs counts the leader's own copy of an entry only when the host reports it as written,
@@ -13,17 +14,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.host.replication import send_as_leader
+from cluster.levels import UNDO_LEVEL
 from cluster.raft.proposals import NO_NODE
+from cluster.raft.replication import (
+    queue_hashes,
+    queue_heartbeats,
+    send_as_leader,
+    send_commit_answers,
+)
 from cluster.raft.state import LEADER
 from cluster.schema import log_key, log_value
 from cluster.state_hash import encode_hash
-from cluster.state_machine.log_entry import NORMAL_ENTRY
+from cluster.state_machine.log_entry import NORMAL_ENTRY, needs_undo_level
 from cluster.types import InvariantError, NodeId
 
 if TYPE_CHECKING:
     from cluster.host.components import HostComponents
-    from cluster.host.peers import PeerMessaging
     from cluster.raft.state import Group
     from quorumvault_engines._engines import Ready
 
@@ -31,19 +37,22 @@ if TYPE_CHECKING:
 class ReadyHandler:
     """Hands the contents of each Ready to the parts of the host."""
 
-    def __init__(self, parts: HostComponents, messaging: PeerMessaging) -> None:
+    def __init__(self, parts: HostComponents) -> None:
         self._parts = parts
         self._core = parts.core
         self._durability = parts.durability
-        self._messaging = messaging
 
     def take_all(self, now: int) -> bool:
-        """False if no shard had more than heartbeats. No batch may be under way."""
+        """Process the Ready of every shard that has one; return whether there was any.
+
+        Heartbeats are queued too, but do not count. Do not call this while a batch is being
+        written.
+        """
         core = self._core
         if not self._durability.unstamped:
             for to, (messages, leads) in core.raft.take_heartbeats().items():
                 if (peer := core.peers.get(NodeId(to))) is not None:
-                    peer.add_heartbeats(messages, leads=leads)
+                    queue_heartbeats(peer, messages, leads=leads)
         taken = core.raft.take_ready()
         for shard, ready in taken:
             self._take(core.groups[shard], ready, now)
@@ -79,6 +88,7 @@ class ReadyHandler:
         parts.timeouts.mark_stale([shard])
         parts.ledger_receiver.snapshot_installed(shard)
         parts.machine.grace[shard].load(parsed.census.full)
+        parts.machine.hidden[shard].load(parsed.census.hidden)
         parts.machine.states[shard] = parsed.census.states
         self._core.overlay.shards[shard].size = parsed.census.size
         parts.machine.endings[shard].load(group.applied, parsed.census.ended)
@@ -96,6 +106,13 @@ class ReadyHandler:
         for index, term, kind, data in ready.entries:
             batch.put("log", log_key(group.shard, index), log_value(term, kind, data))
             group.log_bytes += len(data)
+            # The entry may arrive before the cluster file that raises the level.
+            if (
+                self._core.config.level < UNDO_LEVEL
+                and kind == NORMAL_ENTRY
+                and needs_undo_level(data)
+            ):
+                batch.level = UNDO_LEVEL
         group.unapplied.add(ready.entries)
         group.last_index, group.last_term = ready.entries[-1][0], ready.entries[-1][1]
         self._durability.group_changed(group.shard)
@@ -121,11 +138,11 @@ class ReadyHandler:
         self._durability.group_changed(shard)
 
     def _update_leader(self, group: Group, ready: Ready, old_term: int) -> None:
-        """The role of this node, the leader, or its term has changed."""
+        """Update the group and notify the host's parts after a change of role, leader or term."""
         parts, before = self._parts, (group.leader, old_term)
         parts.timeouts.mark_stale([group.shard])
         if group.term != old_term:
-            group.awaited.clear()
+            group.peer_stamp_deadlines.clear()
             group.election_steps.clear()
         if ready.role is not None:
             led = group.role == LEADER
@@ -146,22 +163,24 @@ class ReadyHandler:
             self._core.ports.wake()
 
     def _send_or_hold(self, group: Group, ready: Ready, before: tuple[int, int]) -> None:
-        # The leader waits for the first answers of a term, which show where the logs match.
-        is_late = group.applied_term == group.term and group.commit == group.last_index
-        group.is_answer_awaited = not (ready.entries and is_late)
+        is_committed = group.applied_term == group.term and group.commit == group.last_index
+        group.got_committed_entries = is_committed and bool(ready.entries)
         if ready.messages and group.is_stamped:
             self._parts.sender.watch_messages(group, ready.messages)
             send_as_leader(self._core, group, ready, before)
         elif ready.messages:
-            group.awaiting_disk.extend(ready.messages)
+            group.messages_needing_fsync.extend(ready.messages)
         if ready.committed and not ready.must_sync and group.is_stamped:
-            # A follower has only learned of a commit. The leader does not wait for its answer.
-            self._core.send(group.shard, ready.persisted_messages, urgent=False)
+            # A follower has only learned of a commit, so its answer needs no write.
+            send_commit_answers(self._core, group, ready.persisted_messages)
         else:
-            group.awaiting_disk.extend(ready.persisted_messages)
+            group.messages_needing_fsync.extend(ready.persisted_messages)
 
     def deliver(self) -> None:
-        """Report the outcomes, whose entries are durable on a quorum and on this node."""
+        """Pass the outcomes of applied commands to the callers that wait for them.
+
+        Their entries are already durable on a quorum and on this node.
+        """
         parts, machine = self._parts, self._parts.machine
         if machine.unlisted:
             parts.late_copies.unlisted(machine.unlisted, self._core.now())
@@ -181,4 +200,5 @@ class ReadyHandler:
             if parts.watchers.any_watched(touched, self._core.overlay.ledger_changed):
                 self._durability.require_sync()
         points, parts.hashes.outgoing = parts.hashes.outgoing, []
-        self._messaging.send_hashes(points)
+        if points:
+            queue_hashes(self._core, points)

@@ -1,4 +1,4 @@
-"""Makes the members of each shard those of the cluster file: proposes changes and applies them.
+"""Proposes and applies membership changes until each shard has the members of the cluster file.
 
 `cluster.membership` decides which change is next; this file gathers what that needs. A leader
 proposes only when the HSM has stamped its term, and after it has applied an entry of that term:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class Reconciler:
-    """Changes of members in all shards of one host."""
+    """Proposes and applies the membership changes of all shards of one host."""
 
     def __init__(self, core: HostState, sender: SnapshotSender) -> None:
         self._core = core
@@ -163,7 +163,11 @@ class Reconciler:
         self.members_changed(group)
 
     def members_changed(self, group: Group) -> None:
-        """An entry or a snapshot has changed the members of a shard."""
+        """Handle a change of a shard's members, which a log entry or a snapshot has made.
+
+        This withdraws the snapshot that this node offers, and checks that its cluster file is not
+        outdated.
+        """
         # Nothing may touch the group while its Ready is handled.
         self._core.call_soon(lambda: self._sender.members_changed(group.shard))
         self.compare_revision(group)

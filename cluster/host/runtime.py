@@ -1,8 +1,9 @@
 """Drives one node's Raft host in asyncio: ticks, turns, callbacks, and frames from the links.
 
 A tick comes every 100 ms, and missed ones are dropped: after a pause, catching up would start
-elections while heartbeats wait unread. Of successive late ticks, every second is dropped too. A
-busy loop has a tick in each round, and a timeout must outlast the rounds that an answer takes.
+elections while heartbeats wait unread. If several ticks in a row miss their deadline, every second
+one is dropped too. Otherwise an overloaded event loop would count a tick in each of its rounds, and
+a timeout could expire in fewer rounds than an answer needs.
 
 One turn handles all frames that arrive in one round of the loop. An exception in the host, in a
 tick or after a commit ends the process with one line (I9). The node's own messages (share requests)
@@ -47,29 +48,32 @@ T = TypeVar("T")
 
 TICK_S: Final = TICK_MS / 1000
 SWITCH_INTERVAL_S: Final = 0.0005
-"""How long a thread waits for Python's interpreter lock before it asks for it. A login waits
-for the HSM thread twice, and that for a busy loop; Python's default is 5 ms."""
+"""How long a thread waits for Python's interpreter lock before it forces a switch. A login waits
+for the HSM thread twice, and that thread must get the lock from a busy event loop. Python's default
+is 5 ms."""
 IDLE_DISK_CHECK_S: Final = 0.2
-"""How often the store and the disk's free space are checked, and also in the tick after a batch."""
+"""How often the store and the disk's free space are checked while the node is idle. They are also
+checked in the tick after each batch."""
 BACKGROUND_S: Final = 3600.0
-"""The jobs of the background thread may read or write all shards, on a slow disk."""
+"""The time limit for the background thread's jobs, which may read or write all shards on a slow
+disk."""
 
 _log = logging.getLogger("quorumvault.runtime")
 
 
 class LoopClock:
-    """`cluster.ports.Clock` on the loop's own monotonic clock."""
+    """The Raft host's clock on a real node. Its monotonic time is that of the event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, wall_clock: Callable[[], float]) -> None:
         self._loop = loop
         self._wall_clock = wall_clock
 
     def monotonic_ns(self) -> int:
-        """See `Clock`."""
+        """Return the event loop's time, in nanoseconds since an arbitrary start."""
         return int(self._loop.time() * 1e9)
 
     def unix_s(self) -> float:
-        """See `Clock`."""
+        """Return the wall clock's Unix time in seconds."""
         return self._wall_clock()
 
 
@@ -86,7 +90,7 @@ class BackgroundThread:
         self.duty = Duty("snapshots", self._finish_jobs, self._has_jobs.wait, BACKGROUND_S)
 
     def run(self, job: Callable[[], T], done: Callable[[T | Exception], None]) -> None:
-        """See `Background`."""
+        """Run `job` on the thread, then call `done` on the loop with its result or exception."""
 
         def work() -> T | Exception:
             try:
@@ -112,7 +116,10 @@ class BackgroundThread:
 
 
 class HsmStamper:
-    """`cluster.ports.Stamper` over an async HSM call that raises one of `errors` without an HSM."""
+    """Writes the Raft host's stamps to the HSM by calling the async function `write_stamp`.
+
+    If that function raises one of `errors`, the HSM counts as unavailable.
+    """
 
     def __init__(
         self,
@@ -126,7 +133,7 @@ class HsmStamper:
         self._task: asyncio.Task[None] | None = None
 
     def write(self, data: bytes, done: Callable[[bool], None]) -> None:
-        """See `Stamper`."""
+        """Start to replace the stamp, and later call `done` with whether the write succeeded."""
         check(self._task is None, "stamp: a second write while one is under way")
         self._task = asyncio.create_task(self._write_stamp(data), name="stamp")
         self._task.add_done_callback(lambda task: self._finished(task, done))
@@ -145,7 +152,7 @@ class HsmStamper:
         return error is None
 
     async def stop(self) -> None:
-        """Stop waiting; a write under way may still happen (the stamp is the old or the new)."""
+        """Stop waiting for the running write. The HSM then has either the old or the new stamp."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait((self._task,))
@@ -215,7 +222,8 @@ class Runtime:
         )
         self._host = make_host(ports)
         self.host = self._fail_stop.guarded(self._host)
-        """For the node: an exception from any call ends the process."""
+        """The host as the rest of the node uses it: an exception from any of its methods ends the
+        process."""
 
     def start(self) -> None:
         """Start the host, its ticks and its links."""
@@ -259,11 +267,14 @@ class Runtime:
         self._call_host(self._host.adopt, ClusterConfig.from_file(cluster, self._links.node_id))
 
     def set_overloaded(self, *, overloaded: bool) -> None:
-        """Say whether this worker is turning the calls of many accounts away."""
+        """Tell the host whether overload makes this worker refuse the calls of many accounts."""
         self._call_host(partial(self._host.set_overloaded, overloaded=overloaded))
 
     def send_service(self, to: NodeId, payload: bytes, shard: int | None = None) -> bool:
-        """Queue one service frame; see `PeerLinks.send`."""
+        """Queue a frame that is not for the Raft host, such as a share request.
+
+        It goes to the peer's worker that has `shard`. Returns False if the frame was dropped.
+        """
         return self._links.send(to, SERVICE_CHANNEL, payload, shard)
 
     def wake(self) -> None:
@@ -274,7 +285,7 @@ class Runtime:
 
     # ---- cluster.transport.links.LinkEvents
     def on_link_frame(self, peer: NodeId, channel: int, payload: bytes) -> None:
-        """One whole frame from the authenticated peer."""
+        """Pass a frame from an authenticated peer to the Raft host or the node, by its channel."""
         if channel == HOST_CHANNEL:
             self._fail_stop.run_callback(self._host.on_frame, peer, payload)
             return
@@ -285,16 +296,16 @@ class Runtime:
             self._links.cut(peer, "a service frame that this node cannot take")
 
     def on_link_up(self, peer: NodeId) -> None:
-        """Frames to `peer` can be sent."""
+        """Tell the Raft host that frames to `peer` can be sent."""
         self._call_host(self._host.on_link_up, peer)
 
     def on_link_down(self, peer: NodeId) -> None:
-        """Frames to `peer` can no longer be sent."""
+        """Report that the link to `peer` is lost, so that frames to it can no longer be sent."""
         self._call_host(self._host.on_link_down, peer)
         self._on_peer_down(peer)
 
     def on_replaced(self, why: str) -> None:
-        """Peers say that this node was replaced: end it, as if its own file said so."""
+        """End this node with the message `why`, because its peers show that it was replaced."""
         if not self._fail_stop.stopped:
             self._fail_stop.fail(why)
 
@@ -330,21 +341,28 @@ class Runtime:
             self._tick = self._loop.call_at(self._next_tick, self._on_tick)
 
     def _on_durable(self, done: Callable[[], None]) -> None:
-        """A batch counts as durable only if it is in the file that the next start opens (I4)."""
+        """Report a written batch to the host, unless the store's file was deleted or replaced.
+
+        The next start would not find such a batch, so it does not count as durable (I4).
+        """
         self._next_disk_check = 0.0
         if not self._halt_without_store():
             self._call_host(done)
 
     def _halt_without_store(self) -> bool:
-        """The process must go on while it may have the only way left to the data."""
+        """Halt the host if the store's file is no longer at its path; return whether that is so.
+
+        The process keeps running, because its open file may be the only way left to the data.
+        """
         if gone := self._store.file.is_gone():
             self._call_host(self._host.halt)
         return gone
 
     def _check_disk_space(self) -> None:
-        """Runs on an idle node too, because another process may fill the disk at any time.
+        """Measure the free disk space, and tell the host if the `SpaceLevel` has changed.
 
-        It reads the store, so an idle node also stops if the store is overwritten.
+        This runs on an idle node too, because another process may fill the disk at any time. It
+        reads the store, so an idle node also stops if the store is overwritten.
         """
         room = space_level(self._room, self._store.space())
         if room is not self._room:

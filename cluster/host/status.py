@@ -46,14 +46,16 @@ class GroupReport(Struct, frozen=True):
     lags: Mapping[NodeId, int]
     """On the leader, the number of entries that each peer is behind."""
     catching_up: bool
-    """A snapshot is being fetched or staged."""
+    """Whether a snapshot is being fetched or written to the store."""
     voters: tuple[NodeId, ...]
     """The voters according to the changes that this node has applied, ascending."""
     learners: tuple[NodeId, ...]
     revision: int
-    """Highest revision of the cluster file among the applied member changes; 0: none yet."""
+    """The highest revision of the cluster file among the applied membership changes, or 0 if none
+    was applied."""
     ledger_complete: bool
-    """This node is a founder, or has durably merged the ledgers of other seats."""
+    """Whether this node's ledger is complete. It is if the node is a founding member, or has
+    durably merged the ledgers of other seats."""
     leader_changes: int = 0
     """Changes of the leader that this node has seen since its start."""
     states: Mapping[RecordState, int] = {}
@@ -62,6 +64,8 @@ class GroupReport(Struct, frozen=True):
     """On a follower, the commit index that the leader last reported."""
     restored_bytes: int = 0
     """An upper bound on the size of the shard's snapshot or backup file, even after a restore."""
+    hidden_keys: int = 0
+    """The number of deleted keys that an undo can bring back."""
 
     @property
     def keys(self) -> int:
@@ -128,7 +132,10 @@ class HostStatus(Struct, frozen=True):
 
 
 def status(parts: HostComponents, *, waiting_for: str) -> HostStatus:
-    """See `Host.status`."""
+    """Collect the present status of a Raft host from its parts.
+
+    `waiting_for` says what the host still needs before Raft may run, and is empty once it runs.
+    """
     core = parts.core
     now = core.now()
     return HostStatus(
@@ -187,6 +194,7 @@ def _group_report(parts: HostComponents, group: Group) -> GroupReport:
         states=dict(parts.machine.states[group.shard]),
         leader_commit=parts.memory.commit_of(group.leader, group.shard),
         restored_bytes=records.size + records.count * filling_bytes(core.config.limit),
+        hidden_keys=parts.machine.hidden[group.shard].count,
     )
 
 

@@ -1,7 +1,7 @@
 """Runs Raft's tick, and everything else that is due after some time (I10).
 
-Most parts know their own periods. Until the start check passes, only status heartbeats, timeouts
-and stamps go on.
+Most parts of the host decide for themselves when their work is due. Until the peers have confirmed
+that this node's disk was not rolled back, only status heartbeats, timeouts and stamps go on.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.host.expiry import Expiry
+from cluster.host.purges import Purges
 from cluster.limits import (
     HASH_PERIOD_NS,
     PROPOSER_DEADLINE_S,
@@ -37,8 +38,9 @@ class HostTimers:
         self._messaging = messaging
         self._next_hash = self._next_second = self._next_reconcile = 0
         self._expiry = Expiry(parts)
+        self._purges = Purges(parts)
         self._condition: object = None
-        """What the timeouts of all shards depend on, as of the last update."""
+        """The state that the election timeouts of all shards depend on, as of their last update."""
 
     def tick(self, now: int) -> None:
         """Run what is due."""
@@ -63,7 +65,10 @@ class HostTimers:
             self._tick_parts(now)
 
     def _may_probe(self) -> bool:
-        """A needless write would hold up this node's votes, or end it if the disk is full."""
+        """Whether a write may be made only to measure the disk's speed.
+
+        It would delay this node's votes during an election, and end the node if the disk is full.
+        """
         core = self._core
         return core.room is not SpaceLevel.FULL and all(x.leader for x in core.groups.values())
 
@@ -89,7 +94,7 @@ class HostTimers:
             timeouts.update(group, slot_ticks(slot, reluctant=reluctant))
 
     def reconcile_soon(self) -> None:
-        """Compare the members with a new cluster file in the next tick."""
+        """Make the next tick compare each shard's members with the cluster file, which is new."""
         self._next_reconcile = 0
 
     def _tick_parts(self, now: int) -> None:
@@ -103,6 +108,7 @@ class HostTimers:
             parts.reconciler.tick(now)
             parts.ledger_sender.tick(now)
         self._expiry.tick(now)
+        self._purges.tick()
         if now >= self._next_second:
             self._next_second = now + SECOND
             for alarm in parts.hashes.tick(now):
@@ -115,7 +121,11 @@ class HostTimers:
             self._name_hash_points(now)
 
     def _wait_for_proofs(self) -> None:
-        """Count time only while this node follows the log: it could not see a proof otherwise."""
+        """Advance the timers after which a guess without a proof is reported as wrong.
+
+        They run only while this node receives the shard's log, because it could not see a proof
+        otherwise.
+        """
         core = self._core
         waiting = core.overlay.outbox.waiting()
         if not waiting or core.room is SpaceLevel.FULL or core.slow_disk:
@@ -132,7 +142,7 @@ class HostTimers:
         )
 
     def _name_hash_points(self, now: int) -> None:
-        """As leader, name an index of each shard at which all nodes compare state hashes."""
+        """Record the state hash of each shard that this node leads, for all nodes to compare."""
         core = self._core
         for group in core.groups.values():
             if group.role == LEADER:

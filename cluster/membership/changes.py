@@ -50,7 +50,7 @@ class ChangeKind(IntEnum):
 
 
 class MemberChange(Struct, frozen=True):
-    """A change of one node; `revision` is that of the cluster file that requires it."""
+    """A membership change for one node. `revision` is that of the cluster file that asks for it."""
 
     kind: ChangeKind
     node: NodeId
@@ -58,7 +58,10 @@ class MemberChange(Struct, frozen=True):
 
 
 def outdated_cluster_file(config: ClusterConfig, shard: int, revision: int) -> str:
-    """The alarm for a cluster file older than `revision`, that of the members of a shard."""
+    """Return the alarm text that says that this node's cluster file is out of date.
+
+    The shard's members come from the file with the newer `revision`.
+    """
     return (
         f"this node's cluster.json is of revision {config.revision}, but shard {shard} has the"
         f" members of revision {revision}: give this node the newest file ('quorumvault member"
@@ -117,9 +120,10 @@ def next_change(config: ClusterConfig, view: MembershipView) -> MemberChange | B
 
 
 def _removed_by_another_file(config: ClusterConfig, present: set[NodeId]) -> set[NodeId]:
-    """Return the nodes that the file lists, but that the shard has already removed.
+    """Return the nodes that the cluster file lists, but that the shard has already removed.
 
-    Founders were there from the start. Other nodes are added in the order of their ids.
+    A missing node was removed if it is a founding member, or if a node with a higher id is present,
+    because nodes are added in the order of their ids.
     """
     newest = max(present)
     missing = config.seats.keys() - present
@@ -127,7 +131,10 @@ def _removed_by_another_file(config: ClusterConfig, present: set[NodeId]) -> set
 
 
 def _empties_second_seat(config: ClusterConfig, view: MembershipView, node: NodeId) -> bool:
-    """One empty seat is safe, because four voters still need three for a majority."""
+    """Whether removing `node` would leave two seats without a voter.
+
+    One empty seat is safe, because four voters still need three for a majority.
+    """
     return len(set(view.voters) - {node}) < len(config.seats) - 1
 
 
@@ -204,11 +211,11 @@ def snapshot_members_error(
     """Return why no honest leader would send a snapshot with these members, or None.
 
     Args:
-        config: of this node.
-        voters: of the snapshot.
-        learners: of the snapshot.
-        revision: of the snapshot.
-        votes: this node is a voter now.
+        config: this node's configuration.
+        voters: the snapshot's voters.
+        learners: the snapshot's learners.
+        revision: the revision of the cluster file that the snapshot's members come from.
+        votes: whether this node is a voter now.
 
     """
     members = {*voters, *learners}

@@ -24,7 +24,15 @@ from uuid import UUID
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from cluster.levels import ADDRESS_LEVEL, FIRST_LEVEL, HIGHEST_LEVEL, RESTORE_LEVEL, unknown_level
+from cluster.levels import (
+    ADDRESS_LEVEL,
+    FIRST_LEVEL,
+    HIGHEST_LEVEL,
+    RESTORE_LEVEL,
+    UNDO_LEVEL,
+    unknown_level,
+)
+from cluster.limits import UNDO_S
 from cluster.membership.restore_point import Restore  # noqa: TC001 - msgspec reads annotations
 from cluster.types import NodeId, Seat, ShardId
 from quorumvault_engines.durable_file import replace_file
@@ -54,16 +62,19 @@ MAX_LIMIT: Final = 100
 DAY_S: Final = 86_400
 """The default grace period, and the longest one."""
 STORED_AS_DAY_S: Final = 120
-"""Earlier releases stored this as their default, and it means a day (state-machine.md, Grace)."""
+"""Earlier releases stored this as their default grace period. It is read as one day
+(state-machine.md, Grace)."""
 MAX_NODE_ID: Final = 2**53 - 1
-"""Ids are JSON numbers for clients."""
+"""The largest node id. Clients get ids as JSON numbers, which are exact only up to this value."""
 THRESHOLD_OF_SEATS: Final = {5: 3, 3: 2}
 """Real clusters have five seats; three seats are for tests."""
 MAX_REVISION: Final = 4096
-"""Replacements in the life of a cluster; keeps the file well under MAX_FILE_BYTES."""
+"""The most revisions that a cluster file can have. This keeps the file well under
+MAX_FILE_BYTES."""
 PUBLIC_KEY_BYTES: Final = 32
 CHANGING: Final = frozenset({"revision", "nodes", "retired", "level"})
-"""The keys that replacing and finalizing change; all others stay for a life of the vault."""
+"""The fields of the cluster file that change when a node is replaced or an upgrade is finalized.
+All others stay the same until the vault is restored."""
 NEXT_STEP: Final = "correct it, or use the file that 'quorumvault cluster create' wrote"
 
 NAME_RULE: Final = (
@@ -87,8 +98,8 @@ class NodeEntry(Struct, frozen=True, forbid_unknown_fields=True):
     """A member: its Raft id, seat in the threshold scheme, data center and four listeners.
 
     Addresses are "host:port", with an IPv6 host in brackets. `joined` is the revision that added
-    the node, 0 for founding nodes. `known_as` is the id of a former node of this seat, which only
-    release 0.9.0 shows to clients. `moves` counts the changes of its addresses.
+    the node, 0 for founding nodes. `known_as` is the id of a former node of this seat, which is
+    kept in old files and has no effect. `moves` counts the changes of its addresses.
     """
 
     id: Annotated[NodeId, Meta(ge=1, le=MAX_NODE_ID)]
@@ -128,6 +139,7 @@ class ClusterFile(Struct, frozen=True, forbid_unknown_fields=True):
         retired: every replaced node.
         stated_level: `level` in the file, absent at the first level; read the property `level`.
         restore: absent unless the vault was restored.
+        stated_undo_s: `undo_s` in the file, absent for a week; read the property `undo_s`.
 
     """
 
@@ -147,30 +159,51 @@ class ClusterFile(Struct, frozen=True, forbid_unknown_fields=True):
         default=UNSET, name="level"
     )
     restore: Restore | UnsetType = UNSET
+    stated_undo_s: Annotated[int, Meta(ge=1, lt=UNDO_S)] | UnsetType = msgspec.field(
+        default=UNSET, name="undo_s"
+    )
+
+    @property
+    def undo_s(self) -> int:
+        """For how long a deletion can be undone."""
+        return self.stated_undo_s or UNDO_S
+
+    @property
+    def restored_at(self) -> int:
+        """The Unix time at which the vault was last restored; 0 if the file does not state one."""
+        return 0 if self.restore is UNSET else self.restore.time or 0
 
     @property
     def grace_s(self) -> int:
-        """The grace period. The stated value is part of the life id, so it is never rewritten."""
+        """The grace period in seconds.
+
+        A stored value of STORED_AS_DAY_S, the default of earlier releases, is read as one day. The
+        file keeps that value, because the life id is computed from it.
+        """
         return DAY_S if self.stated_grace_s == STORED_AS_DAY_S else self.stated_grace_s
 
     @property
     def level(self) -> int:
-        """The level at which the vault writes what it keeps."""
+        """The format level in which the vault writes its stored data."""
         return FIRST_LEVEL if self.stated_level is UNSET else self.stated_level
 
     @property
     def epoch(self) -> int:
-        """The epoch of the restore that began this life; 0 for a vault that was never restored."""
+        """The epoch, a number that rises with each restore; 0 if the vault was never restored."""
         return 0 if self.restore is UNSET else self.restore.epoch
 
     @property
     def founding_revision(self) -> int:
-        """The revision with which this life began."""
+        """The file's revision at the last restore; 0 if the vault was never restored."""
         return 0 if self.restore is UNSET else self.restore.revision
 
     @property
     def life_id(self) -> UUID:
-        """The cluster id; after a restore, a hash of all fields that never change."""
+        """The id of the vault's present *life*, which each restore begins anew.
+
+        It is the cluster id before any restore, and afterwards a hash of all fields that never
+        change.
+        """
         if self.restore is UNSET:
             return self.cluster_id
         fixed = msgspec.json.encode(_fixed_fields(self), order="sorted")
@@ -203,7 +236,10 @@ class ClusterFile(Struct, frozen=True, forbid_unknown_fields=True):
         return (*self.nodes, *self.retired)
 
     def founders(self) -> tuple[NodeId, ...]:
-        """Return the first members of this life, ascending, including those replaced since."""
+        """Return the members at the vault's creation or last restore, in ascending order.
+
+        This includes those that were replaced since.
+        """
         joined = {each.id for each in self.all_nodes() if each.joined <= self.founding_revision}
         left = {each.id for each in self.retired if each.retired <= self.founding_revision}
         return tuple(sorted(joined - left))
@@ -246,17 +282,20 @@ def _fixed_fields(cluster: ClusterFile) -> dict[str, object]:
 
 
 def same_cluster(one: ClusterFile, other: ClusterFile) -> bool:
-    """Whether all fields that never change are equal: the same vault in the same life."""
+    """Whether two files are of the same vault and restore: all unchangeable fields are equal."""
     return _fixed_fields(one) == _fixed_fields(other)
 
 
 def at_level(cluster: ClusterFile, level: int) -> ClusterFile:
-    """Return the same file with another level."""
+    """Return a copy of the cluster file with another format level."""
     return msgspec.structs.replace(cluster, stated_level=UNSET if level == FIRST_LEVEL else level)
 
 
 def extends(newer: ClusterFile, older: ClusterFile) -> bool:
-    """Whether zero or more replacements, moves and finalizations lead from `older` to `newer`."""
+    """Whether `newer` equals `older`, or follows from it by allowed changes.
+
+    These are replacements of nodes, changes of addresses, and rises of the format level.
+    """
     behind = newer.revision < older.revision or newer.level < older.level
     if behind or not same_cluster(newer, older):
         return False
@@ -278,7 +317,7 @@ def extends(newer: ClusterFile, older: ClusterFile) -> bool:
 
 
 def address_conflict(newer: ClusterFile, older: ClusterFile) -> NodeId | None:
-    """Return a node that has moved in `older`, in a way that `newer` does not know."""
+    """Return a node whose change of address in `older` is missing from `newer`, or None."""
     now = {entry.id: entry for entry in newer.nodes}
     lost = (e.id for e in older.nodes if e.moves and e.id in now and not _continues(now[e.id], e))
     return next(lost, None)
@@ -452,6 +491,8 @@ def _error(cluster: ClusterFile) -> str | None:
         return f"$.threshold: must be {THRESHOLD_OF_SEATS[seats]} for {seats} seats"
     if cluster.level < ADDRESS_LEVEL and any(entry.moves for entry in cluster.nodes):
         return f"$.nodes[...].moves: not allowed below level {ADDRESS_LEVEL}"
+    if cluster.level < UNDO_LEVEL and (cluster.stated_undo_s or cluster.restored_at):
+        return f"$.level: undo_s and restore.time are not allowed below level {UNDO_LEVEL}"
     return (
         _error_in_nodes(cluster.nodes)
         or _error_in_history(cluster)
@@ -493,7 +534,10 @@ def _error_in_nodes(nodes: tuple[NodeEntry, ...]) -> str | None:
 
 
 def _error_in_history(cluster: ClusterFile) -> str | None:
-    """In each revision, a node with a higher id must take the seat of exactly one other node."""
+    """Check that each revision has replaced exactly one node by a node with a higher id.
+
+    Returns the first error, or None.
+    """
     revisions = [each.retired for each in cluster.retired]
     if revisions != list(range(1, cluster.revision + 1)):
         return (
@@ -519,9 +563,9 @@ def _error_in_history(cluster: ClusterFile) -> str | None:
                 f"{where}: its replacement has id {joined[0].id}, which must be higher than all "
                 "earlier ids"
             )
-    late = [each.id for each in cluster.nodes if each.joined > cluster.revision]
-    if late:
-        return f"$.nodes: node {late[0]} joined after revision {cluster.revision}"
+    too_new = [each.id for each in cluster.nodes if each.joined > cluster.revision]
+    if too_new:
+        return f"$.nodes: node {too_new[0]} joined after revision {cluster.revision}"
     return None
 
 

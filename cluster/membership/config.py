@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from cluster.levels import LOWEST_WRITTEN_LEVEL
+from cluster.limits import UNDO_S
 from cluster.membership.cluster_file import ClusterFile, retirement_notice
 from cluster.state_machine.record import Rules
 from cluster.types import NodeId, Seat, check
@@ -33,18 +34,22 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
     grace_s: float
     threshold: int
     founders: tuple[NodeId, ...]
-    """The first members of this life, ascending: the first voters of every shard."""
+    """The members with which the vault was created or last restored, in ascending order. They are
+    the first voters of every shard."""
     retired: Mapping[NodeId, NodeId]
     """Each replaced node and its successor."""
     revision: int
     worker: WorkerSlot
-    """The shards of this host; `shards` counts those of the whole vault."""
+    """The worker that this host runs in, with its shards. The field `shards` counts those of the
+    whole vault."""
     level: int = LOWEST_WRITTEN_LEVEL
     """The level at which the node writes, which may be above that of its cluster file."""
     epoch: int = 0
     founding_revision: int = 0
     restored_life: UUID | None = None
     """The life id, if the vault was restored."""
+    undo_s: int = UNDO_S
+    restored_at: int = 0
 
     @classmethod
     def from_file(
@@ -81,11 +86,13 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
             epoch=cluster.epoch,
             founding_revision=cluster.founding_revision,
             restored_life=cluster.life_id if cluster.epoch else None,
+            undo_s=cluster.undo_s,
+            restored_at=cluster.restored_at,
         )
 
     @property
     def begins_with_backup(self) -> bool:
-        """Whether this node is a founder of a restored vault, and so must never start empty."""
+        """Whether this node is a founder of a restored vault, and so must start from a backup."""
         return self.epoch > 0 and self.node_id in self.founders
 
     def for_worker(self, worker: WorkerSlot) -> ClusterConfig:
@@ -94,13 +101,13 @@ class ClusterConfig(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def life_id(self) -> UUID:
-        """See `ClusterFile.life_id`."""
+        """The id of the vault's present life, which is the time from one restore to the next."""
         return self.restored_life or self.cluster_id
 
     @property
     def rules(self) -> Rules:
-        """What `apply` depends on."""
-        return Rules(self.cluster_id, self.limit, self.epoch)
+        """The settings that the state machine needs to apply commands."""
+        return Rules(self.cluster_id, self.limit, self.epoch, self.undo_s, self.restored_at)
 
     @property
     def majority(self) -> int:
@@ -119,7 +126,8 @@ def is_newer(old: ClusterConfig, new: ClusterConfig) -> bool:
     """Return True if `new` has a later revision or level than `old`, False if they are equal.
 
     Raises:
-        InvariantError: another cluster or node, an older revision or level, or another history.
+        InvariantError: `new` is for another cluster or node, has an older revision or level, or
+            does not continue the membership history of `old`.
 
     """
     if old == new:

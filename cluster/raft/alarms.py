@@ -1,4 +1,4 @@
-"""The alarms of a host. None can be raised without the rule that ends it.
+"""The alarms of a host. Whoever raises an alarm must also say when it ends.
 
 An alarm is either a condition, which is shown while it holds, or an event, which is shown for
 ALARM_EVENT_NS after it last happened. The node's event log keeps both.
@@ -16,16 +16,17 @@ if TYPE_CHECKING:
 LEDGER_REFUSED: Final = "the ledger of this node refused"
 STATE_HASH: Final = "state hash"
 CRITICAL: Final = {LEDGER_REFUSED: "BudgetViolation", STATE_HASH: "StateHashMismatch"}
-"""The words that make an alarm critical, and its runbook. Nodes report alarms as plain text."""
+"""Maps the words that make an alarm critical to the name of its runbook. Alarms are recognised by
+their words, because nodes report them as plain text."""
 
 
 def critical_runbook(text: str) -> str:
-    """The runbook of a critical alarm; empty for any other."""
+    """Return the runbook for the alarm with this text, or "" if the alarm is not critical."""
     return next((runbook for words, runbook in CRITICAL.items() if words in text), "")
 
 
 def most_important(texts: Iterable[str]) -> list[str]:
-    """The last MAX_ALARMS alarms; a critical one is never dropped for one that is not."""
+    """Select at most MAX_ALARMS alarm texts, preferring critical ones and then later ones."""
     return sorted(texts, key=lambda text: bool(critical_runbook(text)))[-MAX_ALARMS:]
 
 
@@ -35,13 +36,13 @@ class _Raised(NamedTuple):
 
 
 class Alarms:
-    """At most MAX_ALARMS alarms. A flood of events displaces no condition."""
+    """The present alarms, at most MAX_ALARMS. Alarms for events are dropped before conditions."""
 
     def __init__(self) -> None:
         self._raised: dict[str, _Raised] = {}
 
     def add(self, text: str, lasts: Callable[[], bool], *, is_condition: bool) -> None:
-        """Show `text` until `lasts` returns False; a repeated text is kept once."""
+        """Show `text` as an alarm for as long as `lasts()` is true. Equal texts make one alarm."""
         self._raised[text] = _Raised(lasts, is_condition)
         if len(self._raised) > MAX_ALARMS:
             events_first = sorted(self.current(), key=lambda each: self._raised[each].is_condition)

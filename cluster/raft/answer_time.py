@@ -1,8 +1,8 @@
-"""Measures how long a follower takes to store an entry, from the frame to the follower's mark.
+"""Measures how long a follower takes to store an entry and to report that it has done so.
 
 That includes its links, its disk and its lack of CPU time. Only entries that are sent at once are
-measured. A follower that was passed over still gets those that it waits for, and so is chosen again
-when it has recovered.
+measured. A follower that is not among the fastest still gets at once the entries that it waits for,
+so the leader notices when it is fast again.
 """
 
 from __future__ import annotations
@@ -16,22 +16,23 @@ if TYPE_CHECKING:
 
 
 class AnswerTime:
-    """The answers of one peer over one link. Only one entry at a time is measured."""
+    """Times how fast one peer stores entries. Only one entry at a time is measured."""
 
     def __init__(self) -> None:
         self.unsent: ShardMark | None = None
-        """The position of an entry that waits in the peer's outbox."""
+        """The log position of an entry that waits in the peer's outbox. The peer's answer is timed
+        once it is sent."""
         self._awaited: tuple[ShardMark, int] | None = None
         self._last_ns = (0, 0)
 
     def sent(self, now: int) -> None:
-        """The peer's outbox was emptied."""
+        """Record that the peer's outbox was sent, and time its entry unless one is being timed."""
         if self._awaited is None and self.unsent is not None:
             self._awaited = self.unsent, now
         self.unsent = None
 
     def on_marks(self, marks: Iterable[ShardMark], now: int) -> None:
-        """The peer reports what it has stored."""
+        """End the measurement if the peer's reported log positions include the timed entry."""
         if self._awaited is not None:
             entry, sent_at = self._awaited
             position = entry.term, entry.last_index
@@ -39,5 +40,8 @@ class AnswerTime:
                 self._awaited, self._last_ns = None, (self._last_ns[1], now - sent_at)
 
     def expected_ns(self, now: int) -> int:
-        """The shorter of the last two times, or the wait for an open answer if that is longer."""
+        """Return how long the peer will probably take to store an entry.
+
+        That is the shorter of the last two measurements, or the running one if that is longer.
+        """
         return max(min(self._last_ns), 0 if self._awaited is None else now - self._awaited[1])

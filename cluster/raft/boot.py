@@ -1,8 +1,8 @@
 """Reads the data directory and the HSM stamp, and decides whether this node may start (I8, I9).
 
-It reads everything once and recomputes counts and hashes. It refuses, in one line, an empty
-directory if the node has run before or founds a restored vault, a directory older than the stamp,
-one of another node, and a damaged one. It writes nothing.
+It reads everything once and recomputes counts and hashes. It refuses a directory that is older than
+the stamp, belongs to another node, or is damaged. It also refuses an empty directory if the node
+has run before, or must begin with a restored backup. It writes nothing.
 """
 
 from __future__ import annotations
@@ -66,7 +66,9 @@ class GroupState:
     states: dict[RecordState, int]
     """Number of records in each state."""
     ended: bytes
-    """The entries of the locked and deleted records."""
+    """The locked and deleted records, packed as in `cluster.state_machine.endings`."""
+    hidden: bytes
+    """The deleted keys that an undo can still bring back, oldest first."""
     size: int
 
     @property
@@ -79,7 +81,7 @@ class GroupState:
 
 @dataclass(frozen=True, slots=True)
 class BootState:
-    """What the host starts with."""
+    """The checked contents of a node's store, with which its Raft host starts."""
 
     founding: bool
     """The directory is empty and the node never ran."""
@@ -97,17 +99,16 @@ class BootState:
 def boot(
     store: Store, stamp_data: bytes, config: ClusterConfig, incarnation: int | None = None
 ) -> BootState:
-    """Read and check everything.
+    """Read the store, check it against the HSM stamp, and return the state to start from.
 
     Args:
         store: the opened store of this node.
-        stamp_data: the HSM's data object.
+        stamp_data: the encoded stamp, as read from the HSM.
         config: the cluster, and the id of this node.
-        incarnation: `next_incarnation` of all workers; not needed for the only one.
+        incarnation: the number of this start; needed only if the node has several workers.
 
     Raises:
         BootRefused: the node must not start.
-
     """
     stamp = own_stamp(stamp_data, config)
     incarnation = incarnation or stamp.incarnation + 1
@@ -127,10 +128,11 @@ def boot(
 
 
 def own_stamp(stamp_data: bytes, config: ClusterConfig) -> Stamp:
-    """Decode the stamp of a member.
+    """Decode the HSM stamp, and check that it belongs to this node.
 
     Raises:
-        BootRefused: the node was replaced, or the token is not its own in this life of the vault.
+        BootRefused: the node was replaced, or the HSM token was enrolled for another node, vault
+            or restore.
 
     """
     retirement = config.retirement()
@@ -155,7 +157,7 @@ def own_stamp(stamp_data: bytes, config: ClusterConfig) -> Stamp:
 
 
 def _found(store: ReadView, stamp: Stamp, config: ClusterConfig, incarnation: int) -> BootState:
-    """Start with an empty directory."""
+    """Return the state for a node's first start, or refuse if its store must not be empty."""
     if any(_some(store, table) for table in TABLES):
         raise _Lost("the data directory has contents but no identity")
     if stamp.incarnation != 0:
@@ -175,7 +177,7 @@ def _found(store: ReadView, stamp: Stamp, config: ClusterConfig, incarnation: in
         incarnation=incarnation,
         incarnation_on_disk=False,
         groups=tuple(
-            GroupState(shard, row, (), {}, no_records(), b"", size=0)
+            GroupState(shard, row, (), {}, no_records(), b"", b"", size=0)
             for shard in config.worker.shards
         ),
         ledger_rows=0,
@@ -242,7 +244,7 @@ def _check_identity(
 
 
 def _check_stamp(groups: tuple[GroupState, ...], stamp: Stamp, first_era: int) -> None:
-    """Compare the disk with the stamp."""
+    """Refuse to start if a shard's term, vote or applied index is older than the HSM stamp."""
     if stamp.shards and len(stamp.shards) != len(groups):
         raise BootRefused("the HSM's stamp has another number of shards: check the token's label")
     for group, stamped in zip(groups, stamp.shards, strict=False):
@@ -272,7 +274,9 @@ def _group(store: Store, config: ClusterConfig, shard: ShardId) -> GroupState:
             f" last {last} are out of order: the data directory is damaged"
         )
     found = _records(store, config, shard, row)
-    return GroupState(shard, row, entries, found.full, found.states, found.ended, found.size)
+    return GroupState(
+        shard, row, entries, found.full, found.states, found.ended, found.hidden, found.size
+    )
 
 
 def _entries(store: ReadView, shard: ShardId, row: GroupRow) -> tuple[Entry, ...]:

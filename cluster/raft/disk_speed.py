@@ -30,17 +30,18 @@ class DiskSpeed:
         self._recent_ms = deque([0] * WRITES_KEPT, maxlen=WRITES_KEPT)
         self._written_at = self._slow_until = self._lagging_until = 0
         self.write_ms = 0
-        """The longest of these durations, or 0 if that is too short to disturb Raft's timers."""
+        """The longest duration among the current and the recent writes, or 0 if that is too short
+        to disturb Raft's timers."""
 
     def still_writing(self, now: int) -> None:
-        """A tick has come during a write."""
+        """Add one tick to the duration of the write that is under way."""
         self._present_ms += TICK_MS
         if self._present_ms >= SLOW_DISK_MS:
             self._slow_until = now + SLOW_DISK_NS
         self._update()
 
     def written(self, now: int) -> None:
-        """The write has ended."""
+        """Record that the write under way has ended."""
         if min(self._present_ms, max(self._recent_ms)) >= LAGGING_DISK_MS:
             self._lagging_until = now + STEADY_NS
         self._recent_ms.append(self._present_ms)
@@ -52,13 +53,16 @@ class DiskSpeed:
         self.write_ms = longest if longest >= NOTICED_DELAY_MS else 0
 
     def is_lagging(self, now: int) -> bool:
-        """Two of four successive writes took LAGGING_DISK_MS, less than STEADY_NS ago."""
+        """Whether the disk has been repeatedly slow within the last STEADY_NS.
+
+        That means that two of four successive writes took at least LAGGING_DISK_MS.
+        """
         return now < self._lagging_until
 
     def is_slow(self, now: int) -> bool:
-        """A write took SLOW_DISK_MS, less than SLOW_DISK_NS ago."""
+        """Whether a write has taken at least SLOW_DISK_MS within the last SLOW_DISK_NS."""
         return now < self._slow_until
 
     def needs_probe(self, now: int) -> bool:
-        """Whether to write although there is no work: only a write shows that a disk is well."""
+        """Whether to write although there is no work, to learn if a slow disk has recovered."""
         return self.write_ms >= LAGGING_DISK_MS and now - self._written_at >= DISK_PROBE_NS

@@ -5,11 +5,11 @@ lets a candidate lead. A node that made a promise and forgot it could lose an ac
 (rule I4) or elect two leaders in one term (I8). There are two ways to forget, and so a message
 waits in up to two queues of its `Group`:
 
-- A crash forgets what is not on disk. So the message stays in `awaiting_disk` until the batch with
-  its entries, term and vote has been written with fsync.
+- A crash forgets what is not on disk. So the message stays in `messages_needing_fsync` until the
+  batch with its entries, term and vote has been written with fsync.
 - An operator, or a hypervisor, can put back an older copy of the disk, which no fsync prevents. So
-  if the term or vote has changed, the message stays in `awaiting_stamp` until the HSM has them too.
-  The next start compares the disk with that *stamp*, and refuses a disk that is behind.
+  if the term or vote has changed, the message stays in `messages_needing_stamp` until the HSM has
+  them too. The next start compares the disk with that *stamp*, and refuses a disk that is behind.
 
 The stamp comes after the fsync and never before it. Otherwise a crash between the two would leave
 an honest disk behind its stamp, and the node could never start again. Entries are not stamped,
@@ -33,6 +33,7 @@ from cluster.limits import LAZY_PUTS_NS, MARKS_NS, MS, STAMP_RETRY_NS, TICK_MS
 from cluster.ports import Batch
 from cluster.raft.hsm_stamp import Stamped, encode_stamp
 from cluster.raft.messages import RaftHeader
+from cluster.raft.replication import queue_marks, send_stamped
 from cluster.schema import encode_row, group_key
 from cluster.types import check
 
@@ -52,7 +53,7 @@ UNSTAMPED: Final = "the HSM did not take the stamp: this node votes and leads no
 
 
 class Durability:
-    """The batch of this turn, the batch that is being written, and the stamp."""
+    """Writes batches to disk and stamps to the HSM, and holds back messages that need them."""
 
     def __init__(
         self,
@@ -76,7 +77,7 @@ class Durability:
         self._unstamped: set[int] = set()
         """The shards for which `group.stamped` differs from `group.durable`."""
         self._unpersisted: list[tuple[int, int]] = []
-        """(shard, number) of the Readies in the batch."""
+        """(shard, Ready number) for each raft-rs `Ready` whose writes are in the batch."""
         self._advance: list[tuple[int, int]] = []
         """(shard, applied index) to report to raft-rs."""
         self._in_flight: list[tuple[Group, TermVote, int, ShardMark, bool]] | None = None
@@ -91,7 +92,7 @@ class Durability:
 
     @property
     def busy(self) -> bool:
-        """A batch is being written: no Ready may be taken."""
+        """Whether a batch is being written. No Ready may be taken from raft-rs meanwhile."""
         return self._in_flight is not None
 
     @property
@@ -110,7 +111,11 @@ class Durability:
         self._dirty.add(shard)
 
     def add_ready(self, group: Group, number: int, *, must_sync: bool, applied: bool) -> None:
-        """Note that a Ready of this group is in the batch."""
+        """Record that the batch now contains a *Ready*, the work that raft-rs has for one shard.
+
+        `must_sync` says that it cannot wait for a later write, and `applied` that it has advanced
+        the shard's applied index.
+        """
         self._unpersisted.append((group.shard, number))
         if applied:
             self._advance.append((group.shard, group.applied))
@@ -121,12 +126,15 @@ class Durability:
         self._must_sync = True
 
     def probe_disk(self) -> None:
-        """Write one row again in this turn, because an empty batch would not reach the disk."""
+        """Force a write in this turn, to measure the disk's speed.
+
+        It rewrites one row, because an empty batch would not reach the disk.
+        """
         self.group_changed(min(self._core.groups))
         self.require_sync()
 
     def write_or_defer(self, now: int) -> None:
-        """Write the batch, or keep it for a later turn if nothing in it is urgent."""
+        """Write the batch, or keep it for a later turn if nothing in it needs an fsync yet."""
         something = bool(self._dirty or self.batch.ops or self._core.overlay.ledger_changed)
         if self._deferred_since is None and (something or self._memory.dirty):
             self._deferred_since = now
@@ -181,10 +189,7 @@ class Durability:
                 group.mark = marks[group.shard] = mark
         self._complete()
         self._on_durable(self._core.overlay.mark_durable())
-        for peer in self._core.peers.values():
-            if peer.connected:
-                peer.unsent_marks |= marks
-                peer.outbox.urgent |= bool(self._unstamped)  # see `stamp_waits`
+        queue_marks(self._core, marks, is_stamping=bool(self._unstamped))
         self._core.ports.wake()
 
     def _complete(self) -> None:
@@ -198,16 +203,16 @@ class Durability:
         self.stamp()
         for shard, _ in unpersisted:
             group = self._core.groups[shard]
-            if group.awaiting_disk:
-                group.awaiting_stamp.extend(group.awaiting_disk)
-                group.awaiting_disk = []
-                self._release(group)
+            if group.messages_needing_fsync:
+                group.messages_needing_stamp.extend(group.messages_needing_fsync)
+                group.messages_needing_fsync = []
+                self._send_if_stamped(group)
 
-    def _release(self, group: Group) -> None:
+    def _send_if_stamped(self, group: Group) -> None:
         """Send the messages that waited, if the HSM stamp has the durable term and vote."""
         if group.stamped == group.durable:
-            self._core.send(group.shard, group.awaiting_stamp, urgent=group.is_answer_awaited)
-            group.awaiting_stamp.clear()
+            send_stamped(self._core, group)
+            group.messages_needing_stamp.clear()
 
     # ---- the stamp
 
@@ -220,7 +225,10 @@ class Durability:
         self.write_stamp(lambda ok: self._stamped(ok, stamped))
 
     def write_stamp(self, done: Callable[[bool], None]) -> None:
-        """Stamp this start's incarnation and the durable state of all shards."""
+        """Write an HSM stamp with this start's number and the durable state of all shards.
+
+        `done` is called with whether the write succeeded.
+        """
         core = self._core
         first = core.config.rules.first_era
         shards = [
@@ -256,19 +264,19 @@ class Durability:
                 self._timeouts.mark_stale([group.shard])
             if group.stamped == group.durable:
                 self._unstamped.discard(group.shard)
-            self._release(group)
+            self._send_if_stamped(group)
         self.stamp()
 
     def _drop_old_terms(self, group: Group) -> None:
-        """The stamp has only the latest vote, so it does not cover messages of earlier terms."""
+        """Drop the held messages of earlier terms, because the stamp has only the latest vote."""
         kept = [
             (to, message)
-            for to, message in group.awaiting_stamp
+            for to, message in group.messages_needing_stamp
             if RaftHeader.of(self._core.raft, message).term >= group.term
         ]
-        group.awaiting_stamp.clear()
-        group.awaiting_stamp.extend(kept)
+        group.messages_needing_stamp.clear()
+        group.messages_needing_stamp.extend(kept)
 
     def stamp_due(self, now: int) -> bool:
-        """A failed stamp must be tried again."""
+        """Whether it is time to try a failed write of the stamp again."""
         return self._restamp_at is not None and now >= self._restamp_at

@@ -4,15 +4,15 @@ Each seat has its own timeout slot, shifted by shard and term, so that after the
 one node campaigns well before all others. The slot replaces the random timeouts of raft-rs. That
 also keeps a simulation repeatable from its seed. Safety never depends on timeouts (I10).
 
-A late follower may lack committed entries, and then cannot win. So when a leader falls silent, the
-other voters take the first slots in the order of their logs, which they know from the marks.
+A lagging follower may lack committed entries, and then cannot win. So when a leader falls silent,
+the other voters take the first slots in the order of their logs, which they know from each other's
+reported log positions (*marks*).
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.levels import LINK_5
 from cluster.limits import (
     ELECTION_GAP_TICKS,
     ELECTION_SLOTS,
@@ -37,25 +37,25 @@ NO_TERM = -1
 
 
 def election_slot(core: HostState, memory: PeerMemory, group: Group) -> int:
-    """This node's place in the order of campaigns, from 0."""
+    """Return this node's rank, from 0, in the order in which the voters start an election."""
 
     def rank(node: NodeId, mark: ShardMark) -> tuple[int, int, int]:
         slot = (core.config.seats[node] + group.shard + group.term) % ELECTION_SLOTS
         return -mark.term, -mark.last_index, slot
 
     own, peers = rank(core.config.node_id, group.mark), core.peers
-    # A peer with link 4 keeps the slot of its seat, which another node must not take.
-    if group.leader not in peers or any(x.connected and x.version < LINK_5 for x in peers.values()):
+    if group.leader not in peers:
         return own[-1]
     rivals = [node for node in group.voters if node in peers and node != group.leader]
     return sum(rank(node, memory.mark_of(node, group.shard)) < own for node in rivals)
 
 
 def slot_ticks(slot: int, *, reluctant: bool) -> int:
-    """Ticks without a leader after which a node campaigns, before the random 0 or 1.
+    """Return the ticks without a leader after which a node of this rank starts an election.
 
-    Reluctant nodes time out after all others. They have slots of their own, because they may be all
-    that is left.
+    `ElectionTimeouts.update` may add one at random. A *reluctant* node, which avoids leadership,
+    times out after all others. Reluctant nodes still differ by rank, because they may be the only
+    ones left.
     """
     return MIN_ELECTION_TICKS + ELECTION_GAP_TICKS * slot + (RELUCTANCE_TICKS if reluctant else 0)
 
@@ -67,32 +67,40 @@ class ElectionTimeouts:
         self._raft = raft
         self._random = random
         self._set = dict.fromkeys(shards, (NO_TERM, 0, 0))
-        """By shard: the term, ticks and leader as last set."""
+        """For each shard, the term, the timeout in ticks and the leader when its timeout was last
+        set."""
         self._may_campaign = dict.fromkeys(shards, True)
         self._stale: set[int] = set()
 
     def mark_stale(self, shards: Iterable[int]) -> None:
-        """The term, members or stamp of these shards have changed since their timeout was set."""
+        """Record that these shards need a new timeout after a change of term, members or stamp."""
         self._stale.update(shards)
 
     def take_stale(self) -> list[int]:
-        """The shards that were marked, or whose leader has just fallen silent; ascending."""
+        """Return the shards that need a new timeout, in ascending order, and forget them.
+
+        They are those of `mark_stale`, and those whose leader has just fallen silent.
+        """
         stale, self._stale = self._stale, set()
         stale.update([x for x in self._set if self._raft.election_timeout(x)[1] == ELECTION_TICKS])
         return sorted(stale)
 
     def allow_campaign(self, shard: ShardId, *, allowed: bool) -> None:
-        """Forbid elections while this node cannot stamp its own vote, or allow them again.
+        """Allow or forbid this node to start elections in the shard.
 
-        This node could not win, but would disturb a leader that all other nodes can reach. The
-        ticks continue, so it keeps its own leadership and notices a lost leader.
+        They are forbidden while the HSM cannot record the node's vote. The node could not win, but
+        would disturb a leader that all other nodes can reach. The ticks continue, so it keeps its
+        own leadership and notices a lost leader.
         """
         if self._may_campaign[shard] != allowed:
             self._may_campaign[shard] = allowed
             self._raft.set_reluctant(shard, not allowed)
 
     def update(self, group: Group, ticks: int) -> None:
-        """Set the timeout. Nodes without a leader may disagree on their slots, and add 0 or 1."""
+        """Set the shard's election timeout.
+
+        Without a leader, two nodes may compute the same timeout, so 0 or 1 tick is added at random.
+        """
         new = group.term, ticks, group.leader
         if self._set[group.shard] != new:
             self._set[group.shard] = new
@@ -101,16 +109,16 @@ class ElectionTimeouts:
 
 
 def preferred_node(shard: ShardId, seats: Mapping[NodeId, Seat]) -> NodeId:
-    """The node that should lead the shard: of seat 1 + shard mod the number of seats."""
+    """Return the node that should lead the shard. Shards are assigned to seats round-robin."""
     by_seat = sorted((seat, node) for node, seat in seats.items())
     return by_seat[shard % len(by_seat)][1]
 
 
 def nearly_matched(status: GroupStatus, node: NodeId) -> bool:
-    """The voter replicates and is at most a few entries behind.
+    """Whether `node` is a voter that receives the log and is at most a few entries behind.
 
-    This does not test whether the voter is heard: raft-rs clears that flag at the start of each
-    election timeout.
+    This does not test raft-rs's flag for a recently active voter, because raft-rs clears it at the
+    start of each election timeout.
     """
     progress = progress_by_node(status).get(node)
     if progress is None or node not in status.voters:

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from cluster.levels import LINK_5
 from cluster.limits import (
     MAX_ENTRY_BYTES,
     MAX_ENTRY_COMMANDS,
@@ -25,11 +24,13 @@ from cluster.limits import (
     SECOND,
 )
 from cluster.raft.messages import Accepted, Forward, Nack, Waiting
+from cluster.raft.replication import note_appended, note_waiting_node
 from cluster.raft.state import LEADER
 from cluster.state_machine.commands import (
     Activate,
     Barrier,
     Expire,
+    Purge,
     decode_command,
     encode_command,
     unwrapped,
@@ -98,8 +99,8 @@ class LeaderQueue:
             return False
         if isinstance(command, Barrier):
             return True
-        if isinstance(unwrapped(command), Expire) and offered.origin != self._node_id:
-            return False  # only the leader counts the grace period
+        if isinstance(unwrapped(command), Expire | Purge) and offered.origin != self._node_id:
+            return False  # only the leader decides that a period is over
         return shard_of(command.record_id, self._shards) == shard
 
     def append(
@@ -127,7 +128,7 @@ class LeaderQueue:
         return made, []
 
     def applied(self, shard: ShardId, index: int) -> None:
-        """Entries up to `index` are applied: there is room for more commands."""
+        """Record that entries up to `index` are applied, which makes room for more commands."""
         in_log = self._in_log[shard]
         while in_log and in_log[0][0] <= index:
             self._open[shard] -= in_log.popleft()[1]
@@ -143,7 +144,7 @@ class LeaderQueue:
 
 
 def _take_entry(queue: deque[Offered]) -> list[Offered]:
-    """The first commands of the queue, as many as one entry may have."""
+    """Remove and return the first commands of the queue, as many as fit into one log entry."""
     taken: list[Offered] = []
     size = 0
     while queue and len(taken) < MAX_ENTRY_COMMANDS:
@@ -173,7 +174,7 @@ class ProposalRouter:
         done: Callable[[ProposalResult], None],
         shard: ShardId | None = None,
     ) -> Waiter:
-        """See `Host.propose`."""
+        """Queue one of this node's commands for its shard's leader; `done` gets the result."""
         core = self._core
         is_barrier = isinstance(command, Barrier)
         if isinstance(command, Barrier):
@@ -219,11 +220,11 @@ class ProposalRouter:
                 peer.outbox.add(
                     Forward(shard, commands), sum(len(data) + 24 for _, _, data in commands)
                 )
-            if peer.version >= LINK_5 and any(node != peer.node_id for node in waiting):
+            if any(node != peer.node_id for node in waiting):
                 peer.outbox.add(Waiting(shard, waiting))
 
     def on_answer(self, peer: Peer, answer: Nack | Accepted) -> None:
-        """A leader refused some commands of this node, or appended them."""
+        """Handle a leader's answer that it has refused or appended some of this node's commands."""
         if isinstance(answer, Nack):
             self._core.counters.nacks_received += len(answer.sends)
         self._take_answer(peer.node_id, answer)
@@ -237,15 +238,19 @@ class ProposalRouter:
     # ---- the leader's side
 
     def on_forward(self, peer: Peer, forward: Forward) -> None:
-        """A peer sent commands for a shard that this node should lead."""
+        """Queue the commands that a peer has forwarded to this node as leader, or refuse them."""
         self._core.counters.forwards_received += len(forward.commands)
         group = self._core.groups[forward.shard]
         self._offer(group, peer.node_id, peer.incarnation, forward.commands)
 
     def on_waiting(self, group: Group, nodes: Iterable[int]) -> None:
-        """These nodes wait for the commands that were just offered, or else for earlier ones."""
+        """Record that these nodes wait for the commit of the shard's queued commands.
+
+        If no command is queued, they wait for the last entry of the log.
+        """
         for node in nodes:
-            self._core.hurry(group, NodeId(node), is_appended=group.shard not in self._queue.ready)
+            is_appended = group.shard not in self._queue.ready
+            note_waiting_node(self._core, group, NodeId(node), is_appended=is_appended)
 
     def _offer(
         self,
@@ -254,7 +259,10 @@ class ProposalRouter:
         incarnation: int,
         commands: list[tuple[int, int, bytes]],
     ) -> None:
-        """Queue commands (sequence number, send number, data), or refuse them."""
+        """Queue commands for the log, or tell their origin that they are refused.
+
+        Each command is a tuple of its sequence number, the number of this send, and its data.
+        """
         refused: dict[Refusal, list[Offered]] = {}
         for command in commands:
             offered = Offered(origin, incarnation, *command)
@@ -273,26 +281,26 @@ class ProposalRouter:
         """For each shard that this node leads, append the queued commands as one entry."""
         for shard in sorted(self._queue.ready):
             made, dropped = self._queue.append(self._core.raft, shard)
-            group = self._core.groups[shard]
-            named = [node for node, index in group.waiting.items() if index > group.last_index]
+            origins: list[tuple[int, Iterable[NodeId]]] = []
             for term, index, taken in made:
-                group.waiting.update(dict.fromkeys(named, index))
-                for origin, commands in _by_origin(taken):
-                    group.waiting[origin] = index
+                by_origin = _by_origin(taken)
+                origins.append((index, by_origin))
+                for origin, commands in by_origin.items():
                     seqs = [command.seq for command in commands]
                     self._answer(origin, Accepted(shard, term, index, seqs), 16 + 9 * len(seqs))
+            note_appended(self._core.groups[shard], origins)
             self._refuse(shard, "dropped", dropped)
 
     def applied(self, shard: ShardId, index: int) -> None:
-        """Entries up to `index` are applied."""
+        """Record that entries up to `index` are applied, which makes room for more commands."""
         self._queue.applied(shard, index)
 
     def not_leader(self, shard: ShardId) -> None:
-        """This node does not lead the shard: refuse what was not appended."""
+        """Refuse the shard's queued commands, because this node does not lead the shard."""
         self._refuse(shard, "not-leader", self._queue.clear(shard))
 
     def _refuse(self, shard: ShardId, reason: Refusal, refused: list[Offered]) -> None:
-        for origin, commands in _by_origin(refused):
+        for origin, commands in _by_origin(refused).items():
             sends = [(command.seq, command.send) for command in commands]
             nack = Nack(shard, reason, self._core.groups[shard].leader, sends)
             self._answer(origin, nack, 32 + 16 * len(sends))
@@ -306,8 +314,8 @@ class ProposalRouter:
             peer.outbox.add(answer, size)
 
 
-def _by_origin(commands: list[Offered]) -> Iterable[tuple[NodeId, list[Offered]]]:
+def _by_origin(commands: list[Offered]) -> dict[NodeId, list[Offered]]:
     groups: dict[NodeId, list[Offered]] = {}
     for command in commands:
         groups.setdefault(command.origin, []).append(command)
-    return groups.items()
+    return groups

@@ -35,12 +35,13 @@ Point = tuple[int, int]
 
 
 class HashCheck:
-    """The hashes of one node and what its peers reported."""
+    """Compares this node's state hashes with those that its peers report."""
 
     def __init__(self, peers: Iterable[NodeId], shards: Sequence[int]) -> None:
         self._peers = tuple(peers)
         self._needed = (len(self._peers) + 1) // 2
-        """Peers that must agree to settle a contradiction."""
+        """How many peers must confirm this node's state hash after another peer has reported a
+        different one."""
         self._own: dict[int, dict[int, bytes]] = {shard: {} for shard in shards}
         self._reported: dict[Point, dict[NodeId, bytes]] = {}
         self._reported_by: dict[NodeId, list[Point]] = {peer: [] for peer in self._peers}
@@ -62,16 +63,19 @@ class HashCheck:
 
     @property
     def contradicted(self) -> bool:
-        """Peers contradict a hash of this node, and that is not settled."""
+        """Whether a peer has reported a state hash that differs from this node's.
+
+        This stays true until the dispute is resolved.
+        """
         return bool(self._contradictions)
 
     def last(self, shard: ShardId) -> tuple[int, bytes] | None:
-        """This node's newest (index, hash)."""
+        """Return this node's newest recorded (log index, state hash) of the shard, or None."""
         own = self._own[shard]
         return max(own.items(), default=None)
 
     def due(self, shard: ShardId, index: int) -> bool:
-        """Whether the hash at this index must be kept."""
+        """Whether the state hash at this log index must be recorded, for the nodes to compare."""
         return index % HASH_EVERY == 0 or index in self.wanted[shard]
 
     def record(self, shard: ShardId, index: int, value: bytes, now: int) -> None:
@@ -89,7 +93,7 @@ class HashCheck:
         self._compare((shard, index), now)
 
     def forget(self, shard: ShardId) -> None:
-        """A snapshot replaced the state: drop all older hashes."""
+        """Drop all of the shard's hashes, because a snapshot has replaced its state."""
         self._own[shard].clear()
         for points in (self._reported, self._contradictions):
             for point in [point for point in points if point[0] == shard]:
@@ -104,7 +108,7 @@ class HashCheck:
         *,
         from_leader: bool = False,
     ) -> None:
-        """Take a peer's hash; `from_leader`: the peer leads the shard."""
+        """Handle a state hash from a peer. `from_leader` says whether the peer leads the shard."""
         key = (point.shard, point.index)
         own = self._own[point.shard]
         if point.index > applied:
@@ -131,7 +135,7 @@ class HashCheck:
         reported[peer] = value
 
     def _forget_report(self, peer: NodeId, key: Point) -> None:
-        """Forget this peer's report only: a flood from one must not displace those of others."""
+        """Forget only this peer's report, so that a flood from one peer displaces no other's."""
         reported = self._reported.get(key)
         if reported is not None:
             reported.pop(peer, None)

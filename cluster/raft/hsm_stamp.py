@@ -1,4 +1,4 @@
-"""The HSM stamp: what the HSM remembers of this node's disk, to detect a rolled-back one.
+"""The HSM stamp: a summary of this node's disk that the HSM keeps, to detect a disk rollback.
 
 The stamp is written at every start, with the number of that start, which is the *incarnation*. It
 is written again when the term or vote of a shard changes, before any message that depends on the
@@ -24,16 +24,20 @@ if TYPE_CHECKING:
 
 
 class Stamped(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """One shard's durable state at the time of the stamp."""
+    """The term, vote and applied index that one shard had on disk when the stamp was written."""
 
     term: int
     vote: int
     applied: int
-    """Counted from the first era, so that 256 shards fit into the stamp after a restore too."""
+    """The applied log index. It is counted from the start of the epoch, so that the numbers of 256
+    shards still fit into the stamp after a restore."""
 
 
 class Stamp(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True):
-    """The HSM's data object. At enrolment the incarnation is 0 and `shards` is empty."""
+    """A node's stamp as the HSM stores it.
+
+    Before the node's first start, `incarnation` is 0 and `shards` is empty.
+    """
 
     cluster_id: bytes
     """The life id, which differs from the cluster id after a restore."""
@@ -58,24 +62,27 @@ _workers_decoder = Decoder(WorkersStamp)
 
 
 def enrolment(life_id: UUID, node_id: NodeId) -> bytes:
-    """The first stamp of a node: it allows one start with an empty or a restored store."""
+    """Return a node's first stamp, which allows one start with an empty or a restored store."""
     return encode_stamp(life_id.bytes, node_id, 0, ())
 
 
 def encode_stamp(
     cluster_id: bytes, node_id: NodeId, incarnation: int, shards: Sequence[Stamped]
 ) -> bytes:
-    """The bytes of a stamp: up to about 30 for each shard."""
+    """Encode a stamp, which takes up to about 30 bytes for each shard."""
     return _encoder.encode(Stamp(cluster_id, node_id, incarnation, tuple(shards)))
 
 
 def encode_workers(workers: int) -> bytes:
-    """The bytes of a `WorkersStamp`."""
+    """Encode the stamp that records a node's number of workers."""
     return _encoder.encode(WorkersStamp(workers))
 
 
 def stamped_workers(data: bytes) -> int:
-    """The number of workers by a node's stamp. If it is 1, `decode_stamp` judges the bytes."""
+    """Return the number of workers that a node's stamp records.
+
+    Anything but a `WorkersStamp` gives 1, and is left for `decode_stamp` to validate.
+    """
     try:
         return _workers_decoder.decode(data).workers
     except msgspec.DecodeError:
@@ -83,9 +90,10 @@ def stamped_workers(data: bytes) -> int:
 
 
 def next_incarnation(worker_stamps: Iterable[bytes]) -> int:
-    """The incarnation of a start; raises StampError.
+    """Return the number of this start: one more than the highest in any worker's stamp.
 
-    A worker greets its peers once its own stamp is written, so one stamp uses a number up.
+    A worker tells its peers the number as soon as its own stamp is written. So a number that is in
+    even one stamp must not be used again. Raises StampError.
     """
     return 1 + max(decode_stamp(data).incarnation for data in worker_stamps)
 

@@ -1,4 +1,4 @@
-"""Transfers leadership: away from reluctant nodes, to preferred seats, and on request.
+"""Transfers leadership: away from nodes that avoid it, to spread the shards, and on request.
 
 Spreading is slow on purpose: one shard at a time, and only to a preferred seat that was healthy for
 half a minute and has nearly the whole log. Each transfer costs an election, and a peer with a good
@@ -36,6 +36,7 @@ from cluster.limits import (
 )
 from cluster.raft.elections import best_successor, nearly_matched, preferred_node
 from cluster.raft.quorum_waits import quorum_delay_ms
+from cluster.raft.replication import note_waiting_node
 from cluster.raft.share_servers import is_server
 from cluster.raft.state import LEADER
 from cluster.types import NodeId
@@ -66,14 +67,17 @@ def why_unfit(core: HostState, group: Group, node: NodeId) -> str:
 
 
 def _transfer(core: HostState, group: Group, to: NodeId) -> None:
-    """The shard takes no commands until the target has the whole log, so it must not be late."""
-    core.hurry(group, to)
+    """Start a leadership transfer, and send the target the rest of the log at once.
+
+    The shard takes no commands until the target has the whole log, so the target must not lag.
+    """
+    note_waiting_node(core, group, to, is_appended=True)
     core.raft.transfer_leader(group.shard, to)
 
 
 @dataclass(frozen=True, slots=True)
 class _Transfer:
-    """A transfer that its caller waits for."""
+    """A leadership transfer whose result a caller is waiting for."""
 
     group: Group
     to: NodeId
@@ -90,7 +94,7 @@ class Transfers:
         self._open: list[_Transfer] = []
 
     def start(self, shard: int, to: int, done: Callable[[TransferResult], None]) -> None:
-        """See `Host.transfer`."""
+        """Start to transfer the shard's leadership to node `to`; `done` gets the result."""
         result = self._start(shard, to, done)
         if result is not None:
             self._core.call_soon(partial(done, result))
@@ -120,7 +124,7 @@ class Transfers:
         return None
 
     def tick(self, now: int) -> None:
-        """Answer the transfers that have ended."""
+        """Report the result of each leadership transfer that has ended to its caller."""
         waiting, self._open = self._open, []
         for transfer in waiting:
             result = self._result(transfer, now)
@@ -145,7 +149,7 @@ class Transfers:
 
 
 class Leadership:
-    """Transfers that the host starts itself."""
+    """Starts leadership transfers on the host's own initiative, to drain or to spread shards."""
 
     def __init__(self, core: HostState) -> None:
         self._core = core
@@ -156,7 +160,7 @@ class Leadership:
         """When a shard's preferred seat was asked to lead it; removed once it leads."""
 
     def drain(self, done: Callable[[], None]) -> None:
-        """See `Host.drain`."""
+        """Transfer all shards that this node leads; call `done` when none is left, or after 5 s."""
         self._drained = done
         self._drain_until = self._core.now() + DRAIN_NS
 
@@ -174,7 +178,10 @@ class Leadership:
                 self._spread(now)
 
     def _elections_are_fast(self, now: int) -> bool:
-        """With a slow quorum, a transfer stops its shard for seconds and makes nothing faster."""
+        """Whether a majority answers fast enough for a leadership transfer to be worthwhile.
+
+        With a slow quorum, a transfer stops its shard for seconds and makes nothing faster.
+        """
         return quorum_delay_ms(self._core, now) < LAGGING_DISK_MS
 
     def _drain(self, now: int, until: int) -> None:
@@ -189,7 +196,7 @@ class Leadership:
         return [group for group in self._core.groups.values() if group.role == LEADER]
 
     def _hand_over(self, led: list[Group]) -> None:
-        """Transfer each group to its best successor; it stays if there is none."""
+        """Transfer each of these shards to its best successor, or keep it if there is none."""
         for group in led:
             status = self._core.raft.status(group.shard)
             if not status.transferring_to:
@@ -198,10 +205,11 @@ class Leadership:
                     _transfer(self._core, group, successor)
 
     def _willing(self, group: Group) -> set[NodeId]:
-        """The peers that may lead the shard: their cluster file is as new as its members.
+        """Return the peers that can take over the shard.
 
-        If this node's own file is older than that, the shard's revision may be forged, and no peer
-        has such a file. Then the shard stays here, unless this node is reluctant.
+        A peer's cluster file must be at least as new as the revision of the shard's members. If
+        this node's own file is older than that, the revision may be forged, so that no peer has
+        such a file. Then this node keeps the shard, unless it must avoid leadership.
         """
         needed = group.revision
         if self._core.reluctant:
@@ -213,10 +221,10 @@ class Leadership:
         }
 
     def balance(self) -> list[ShardId]:
-        """See `Host.balance`.
+        """Transfer each shard led here to its preferred seat, and return the affected shards.
 
-        It starts the transfers at once, also to seats where an earlier transfer failed: an operator
-        who calls it knows that something has changed.
+        The transfers start at once, also to seats where an earlier transfer failed, because an
+        operator who asks for this knows that something has changed.
         """
         now = self._core.now()
         groups = self._core.groups.values()
@@ -230,7 +238,10 @@ class Leadership:
                 return
 
     def _ask_preferred(self, group: Group, now: int, *, patience_ns: int) -> bool:
-        """Transfer the group to its preferred seat, if that has been well for `patience_ns`."""
+        """Transfer the shard to its preferred node, if that has been healthy for `patience_ns`.
+
+        Returns whether a transfer was started.
+        """
         core = self._core
         wanted = preferred_node(group.shard, core.config.seats)
         if group.leader == wanted:

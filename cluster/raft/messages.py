@@ -44,7 +44,18 @@ Refusal = Literal["not-leader", "dropped", "busy", "malformed"]
 """Why a command was not appended. It reaches clients in an error's detail."""
 
 TransferState = Literal["going", "failed", "done"]
-"""State of a snapshot transfer at its receiver."""
+"""The state of a snapshot transfer, as its receiver reports it."""
+
+# The values of `RaftHeader.kind`, as raft-rs numbers them.
+APPEND: Final = 3
+APPEND_RESPONSE: Final = 4
+VOTE_REQUEST: Final = 5
+VOTE_RESPONSE: Final = 6
+SNAPSHOT: Final = 7
+HEARTBEAT: Final = 8
+HEARTBEAT_RESPONSE: Final = 9
+PRE_VOTE_REQUEST: Final = 17
+PRE_VOTE_RESPONSE: Final = 18
 
 
 class RaftHeader(NamedTuple):
@@ -61,7 +72,7 @@ class RaftHeader(NamedTuple):
 
     @classmethod
     def of(cls, raft: MultiRaft, message: bytes) -> Self:
-        """Read the header without stepping the message."""
+        """Read a message's header without letting raft-rs process the message."""
         return cls(*raft.peek(message))
 
 
@@ -76,18 +87,20 @@ class Hello(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=T
 
 
 class Welcome(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=True):
-    """The answer to Hello: what the sender remembers of the greeting node."""
+    """The answer to Hello, with what the sender remembers about the node that sent the Hello."""
 
     nonce: Nonce
     """The nonce of the Hello that this answers."""
     accepted: bool
-    """False: a later incarnation, or the same with another nonce, was seen before."""
+    """False if the sender has already seen a later incarnation of the greeting node, or the same
+    incarnation with another nonce."""
     incarnation: U64
-    """The highest seen before this Hello; 0: none."""
+    """The highest incarnation of the greeting node that was seen before this Hello, or 0 if none
+    was."""
     marks: Annotated[list[ShardMark], Meta(max_length=256)]
     voter: bool = True
-    """The sender is a voter of every shard, so its answer counts for the start. A node
-    that just joined remembers nothing yet."""
+    """Whether the sender is a voter of every shard. Only then does its answer count for a starting
+    node's check of its disk, because a node that has just joined remembers nothing yet."""
 
 
 class RaftMessages(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_fields=True):
@@ -97,7 +110,7 @@ class RaftMessages(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_f
 
 
 class Forward(Struct, frozen=True, array_like=True, tag=4, forbid_unknown_fields=True):
-    """Commands from their origin to the leader of the shard."""
+    """Commands that the node which proposed them forwards to the shard's leader."""
 
     shard: ShardNumber
     commands: Annotated[list[tuple[U64, U64, bytes]], Meta(max_length=MAX_OPEN_COMMANDS)]
@@ -105,7 +118,7 @@ class Forward(Struct, frozen=True, array_like=True, tag=4, forbid_unknown_fields
 
 
 class Nack(Struct, frozen=True, array_like=True, tag=5, forbid_unknown_fields=True):
-    """Refused sends: they were not appended and never will be."""
+    """A node's refusal of forwarded commands: these copies were not appended and never will be."""
 
     shard: ShardNumber
     reason: Refusal
@@ -125,7 +138,7 @@ class Accepted(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_field
 
 
 class Marks(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields=True):
-    """What the sender has made durable, for the shards where it changed."""
+    """The sender's log positions on disk (its *marks*), for the shards in which they changed."""
 
     marks: Annotated[list[ShardMark], Meta(max_length=256)]
 
@@ -139,7 +152,7 @@ class HashPoint(Struct, frozen=True, array_like=True, forbid_unknown_fields=True
 
 
 class HashReport(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=True):
-    """State hashes of the sender; see `cluster.raft.hash_check`."""
+    """State hashes of the sender's shards, which the receiver compares with its own."""
 
     points: Annotated[list[HashPoint], Meta(max_length=4096)]
 
@@ -153,15 +166,15 @@ class StatusHeartbeat(Struct, frozen=True, array_like=True, tag=9, forbid_unknow
     reluctant: bool
     """The sender avoids leadership: it is stopping or drained, or has a full or slow disk."""
     serves: Annotated[bytes, Meta(max_length=32)]
-    """Bit shard%8 of byte shard//8: the sender gives shares of that shard."""
+    """A bitmap of the shards for which the sender gives shares. Shard n is bit n%8 of byte n//8."""
     ledgers: Annotated[bytes, Meta(max_length=32)] = b""
-    """Likewise: the sender's ledger of that shard is complete."""
+    """A bitmap, laid out like `serves`, of the shards for which the sender's ledger is complete."""
     revision: U64 = 0
     """Revision of the sender's cluster file."""
 
 
 def shard_bits(shards: Iterable[int], total_shards: int) -> bytes:
-    """A set of shards as a status heartbeat has it."""
+    """Encode a set of shards as the bitmap that status heartbeats carry."""
     return sum(1 << shard for shard in shards).to_bytes((total_shards + 7) // 8, "little")
 
 
@@ -175,11 +188,11 @@ class Pong(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_fields=T
     """The answer to a status heartbeat, for the round-trip time."""
 
     sent_ns: U64
-    """That of the heartbeat, plus the time for which the answer waited for a frame."""
+    """The heartbeat's `sent_ns`, plus the time that this answer waited before it was sent."""
 
 
 class SnapshotProgress(Struct, frozen=True, array_like=True, tag=11, forbid_unknown_fields=True):
-    """From the receiver of a snapshot to the leader that sent it."""
+    """The state of a snapshot transfer, which its receiver reports to the leader that sent it."""
 
     shard: ShardNumber
     name: Name
@@ -193,7 +206,7 @@ class LedgerRequest(Struct, frozen=True, array_like=True, tag=12, forbid_unknown
 
 
 class LedgerOffer(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_fields=True):
-    """The answer to a LedgerRequest: a file of rows, to be fetched like a snapshot."""
+    """The answer to a LedgerRequest. It names a file of rows, which is fetched like a snapshot."""
 
     shard: ShardNumber
     name: Name
@@ -204,7 +217,10 @@ class LedgerOffer(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_f
 
 
 class Condition(Struct, frozen=True, array_like=True, tag=14, forbid_unknown_fields=True):
-    """This accompanies each status heartbeat, and is sent when it changes."""
+    """How well clients can use the sender, and how slow its disk is.
+
+    It is sent with each status heartbeat, and whenever it changes.
+    """
 
     access: Access
     """Whether clients get through to the sender."""
@@ -213,7 +229,7 @@ class Condition(Struct, frozen=True, array_like=True, tag=14, forbid_unknown_fie
 
 
 class Waiting(Struct, frozen=True, array_like=True, tag=15, forbid_unknown_fields=True):
-    """From link 5 on: these nodes wait for the commit of the sender's commands in the shard."""
+    """Tells the leader which nodes wait for the commit of the sender's commands in the shard."""
 
     shard: ShardNumber
     nodes: Annotated[list[U64], Meta(max_length=MAX_WAITING_NODES)]
@@ -248,7 +264,7 @@ class HostFrame(
 
 
 class RoutineFrame(HostFrame, frozen=True, tag=2):
-    """From link 5 on: nobody waits for this frame, so the receiver leaves it for its next turn."""
+    """A frame with nothing urgent in it, for which the receiver does not start a turn."""
 
 
 def is_routine(payload: bytes) -> bool:
@@ -270,11 +286,11 @@ def encode_frame(frame: HostFrame) -> bytes:
 
 
 def decode_frame(payload: bytes) -> HostFrame:
-    """Decode and validate.
+    """Decode and validate a frame.
 
     Raises:
-        FrameError: too long, malformed, of an unknown version or item, or with two greetings of one
-            kind. The answer to a Hello is long, so a frame full of them would be an amplifier.
+        FrameError: it is too long, malformed, or has an unknown version or item. Or it has two
+            greetings of one kind: the answer to a Hello is long, so many would amplify traffic.
 
     """
     if len(payload) > MAX_FRAME_BYTES:
@@ -296,15 +312,17 @@ class Outbox:
 
     def __init__(self) -> None:
         self.urgent = False
-        """Something in it must not wait for a later turn."""
+        """Whether the outbox must be sent in this turn. `cluster.raft.replication` says what can
+        wait."""
         self.has_entries = False
-        """It has log entries, which the receiver must store without a further delay."""
+        """Whether the outbox has log entries, which the receiver must store without further
+        delay."""
         self._items: list[Item] = []
         self._messages: list[tuple[int, bytes]] = []
         self._bytes = 0
         self._closed: list[list[Item]] = []
         self._greetings: dict[type[Hello | Welcome], int] = {}
-        """Positions of the greetings in the open frame."""
+        """The positions of the Hello and the Welcome among the items of the unfinished frame."""
 
     def greet(self, greeting: Hello | Welcome, size: int = 64) -> None:
         """Add a greeting; it replaces one of its kind in the same frame."""

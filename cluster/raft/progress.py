@@ -15,11 +15,11 @@ class Replication(IntEnum):
     """How the leader sends entries to a member."""
 
     PROBE = 0
-    """One message at a time, until it finds where their logs match."""
+    """The leader sends one message at a time, until it finds where the two logs match."""
     REPLICATE = 1
-    """As they arrive, without waiting for answers."""
+    """The leader sends entries as they arrive, without waiting for answers."""
     SNAPSHOT = 2
-    """Not at all, until the member has installed a snapshot."""
+    """The leader sends no entries until the member has installed a snapshot."""
 
 
 class Progress(NamedTuple):

@@ -55,12 +55,12 @@ class _OpenCommand:
     queued: bool = False
     sends: int = 0
     outstanding: dict[int, NodeId] = field(default_factory=dict)
-    """Sends that were not refused: number and receiver."""
+    """The sends of this command that were not refused. Each send's number maps to its receiver."""
     sent_to: NodeId = NO_NODE
     accepted: tuple[NodeId, int] | None = None
     """The leader, and its term, that appended the command."""
     jumped: bool = False
-    """A snapshot replaced entries that may have held the command."""
+    """Whether a snapshot has replaced log entries that may have held the command."""
 
 
 class Proposals:
@@ -77,9 +77,10 @@ class Proposals:
         self.ready: set[ShardId] = set()
         """Shards with something to send."""
         self._waiting: dict[int, set[NodeId]] = {shard: set() for shard in shards}
-        """The peers that wait for the shard's open commands."""
+        """For each shard, the peers that are waiting for its unfinished commands to be
+        committed."""
         self._barrier: dict[ShardId, _OpenCommand] = {}
-        """Barriers that were not sent yet; later readers share them."""
+        """For each shard, the read barrier that has not been sent yet. Later reads share it."""
         self._deadlines: list[tuple[int, int, Waiter]] = []
         self._deadline_number = 0
         self._resend: deque[tuple[int, _OpenCommand, int]] = deque()
@@ -127,7 +128,10 @@ class Proposals:
         return waiter
 
     def add_waiting(self, shard: ShardId, peers: Iterable[NodeId]) -> None:
-        """Have the leader told that these peers wait: now, and whenever a command is sent again."""
+        """Record that these peers wait for this node's commands in the shard.
+
+        The leader is told so in the next turn, and whenever a command is sent again.
+        """
         self._waiting[shard].update(peers)
         self.ready.add(shard)
 
@@ -152,14 +156,17 @@ class Proposals:
         return taken
 
     def take_waiting(self, shard: ShardId) -> list[int]:
-        """The peers to name to the leader. They are kept as long as a command is open."""
+        """Return the peers that wait for this node's commands in the shard, to tell the leader.
+
+        They are forgotten only if the shard has no open command.
+        """
         waiting = self._waiting[shard]
         if not self._count[shard]:
             self._waiting[shard] = set()
         return sorted(map(int, waiting))[-MAX_WAITING_NODES:]
 
     def sent(self, command: _OpenCommand, leader: NodeId, now: int) -> None:
-        """Count a send."""
+        """Record that the command was sent to `leader`, and schedule its repetition."""
         command.sends += 1
         command.outstanding[command.sends] = leader
         command.sent_to = leader
@@ -179,14 +186,17 @@ class Proposals:
                 self._finish(command, NotAppended(reason))
 
     def accepted(self, leader: NodeId, term: int, seqs: Iterable[int]) -> None:
-        """`leader` appended these commands in `term`."""
+        """Record that `leader` has appended the commands with these sequence numbers in `term`."""
         for seq in seqs:
             command = self._open.get(seq)
             if command is not None and command.sent_to == leader:
                 command.accepted = (leader, term)
 
     def applied(self, shard: ShardId, index: int, seq: int, data: bytes, outcome: Outcome) -> None:
-        """This node applied a command; compared by content too, as a leader may lie about `seq`."""
+        """Finish one of this node's commands, which has been applied, with its outcome.
+
+        The command's data must match too, because a leader may lie about `seq`.
+        """
         command = self._open.get(seq)
         if command is not None and command.data == data and command.shard == shard:
             self._finish(
@@ -200,13 +210,16 @@ class Proposals:
                 self._enqueue(command)
 
     def reconnected(self, peer: NodeId) -> None:
-        """Send unanswered commands again: they may have been lost with the old link."""
+        """Resend the commands that `peer` has not answered, as its old link may have lost them."""
         for command in list(self._open.values()):
             if command.sends and command.sent_to == peer and command.accepted is None:
                 self._enqueue(command)
 
     def snapshot_installed(self, shard: ShardId) -> None:
-        """Send all again: this node will not apply the entries that the snapshot replaced."""
+        """Send the shard's open commands again after a snapshot was installed.
+
+        They may be in the entries that the snapshot replaced, which this node will never apply.
+        """
         for command in list(self._open.values()):
             if command.shard == shard and command.sends:
                 command.jumped = True
@@ -233,7 +246,7 @@ class Proposals:
                 self._enqueue(command)
 
     def wake(self, shard: ShardId) -> None:
-        """A leader is known or a link is up: send the waiting commands."""
+        """Have the shard's queued commands sent, now that a leader is known or a link is up."""
         if self._queues[shard]:
             self.ready.add(shard)
 

@@ -1,10 +1,10 @@
 """Gives a slow quorum time to answer, so that it is not taken for dead (raft-host.md, Slow parts).
 
 A node sends no Raft message while it writes, and a message may be long on its way. That is harmless
-while a majority is fast, and then nothing waits here: a slow leader is simply replaced. But if
+while a majority is fast. Then no timeout is extended, and a slow leader is simply replaced. But if
 every majority has a slow member, an election would only interrupt the work, and would itself time
-out. Nobody waits for a leader that has fallen silent, so a crash is noticed as soon as ever. Safety
-never depends on any of this (I10).
+out. A leader that has fallen silent gets no extra time, so a crash is noticed as quickly as usual.
+Safety never depends on any of this (I10).
 """
 
 from __future__ import annotations
@@ -27,16 +27,19 @@ if TYPE_CHECKING:
     from cluster.raft.state import Group, HostState
 
 WRITES_PER_STEP: Final = 4
-"""The candidate and then the voter each finish an earlier write, and then write their vote."""
+"""The most disk writes that one step of an election waits for. The candidate and then the voter
+each finish an earlier write, and then write their vote."""
 NEW_LEADER_TICKS: Final = 2
-"""A node may win just before a tick, and its first answers need all of ELECTION_TICKS. So its timer
-stands still for one tick. That is the second, because the crate counts the first in any case."""
+"""For how many ticks after an election a node counts as a new leader. A node may win just before a
+tick, and its first answers need all of ELECTION_TICKS, so its timer skips one tick. It skips the
+second one, because raft-rs counts the first in any case."""
 
 
 def quorum_delay_ms(core: HostState, now: int) -> int:
-    """The delay of the slowest node in the fastest majority; 0 if it is fast, or there is none.
+    """Return the extra time that the slowest node of the fastest majority needs to answer.
 
-    A slow or lying minority therefore cannot hold up a failover.
+    The result is 0 if that node is fast, or if no majority is available. A slow or lying minority
+    therefore cannot hold up a failover.
     """
     majority, delays = core.config.majority, [core.disk.write_ms]
     for peer in core.peers.values():
@@ -51,29 +54,33 @@ def quorum_delay_ms(core: HostState, now: int) -> int:
 
 
 class QuorumWaits:
-    """Finds the shards that wait for a slow quorum."""
+    """Finds the shards whose election timer must pause because every majority is slow."""
 
     def __init__(self, core: HostState) -> None:
         self._core = core
         self._waited_ms: dict[int, int] = {}
         """For the shards with an election under way: the time since its last step."""
         self._gave_way_in: dict[int, int] = {}
-        """By shard: the last term in which this node gave way to a rival."""
+        """For each shard, the last term in which this node withdrew in favour of a rival
+        candidate."""
         self._won_at: dict[int, int] = {}
-        """For the shards that this node has just begun to lead: the tick before."""
+        """For each shard that this node has just begun to lead, the tick count when it won."""
 
     def election_step(self, group: Group, kind: int, term: int) -> None:
-        """A request for a vote, or an answer, came. Repeats do not count: a peer may lie."""
+        """Restart the shard's wait, because a request for a vote or an answer to one has arrived.
+
+        A message of the same kind and term counts only once, because a peer may lie.
+        """
         if term - group.term in (0, 1) and (kind, term) not in group.election_steps:
             group.election_steps.add((kind, term))
             self._waited_ms[group.shard] = 0
 
     def rival(self, group: Group, request: RaftHeader) -> None:
-        """A peer asks for pre-votes. If this node does too, the one that ranks lower gives way.
+        """Handle a peer's request for pre-votes that crosses this node's own request.
 
-        With a slow quorum, requests take longer than the gap between two timeouts. They cross, and
-        both nodes would vote for themselves. This node gives way only once in a term, because the
-        rival may be unable to win.
+        The node with the older log, or else the higher id, ends its campaign. With a slow quorum,
+        requests take longer than the gap between two timeouts, so both nodes would vote for
+        themselves. This node gives way only once in a term, because the rival may be unable to win.
         """
         core, shard = self._core, group.shard
         own = (group.last_term, group.last_index, -core.config.node_id)
@@ -88,14 +95,14 @@ class QuorumWaits:
             core.raft.set_reluctant(shard, False)
 
     def election_over(self, group: Group) -> None:
-        """The shard has a leader."""
+        """Stop waiting for the shard's election, because the shard has a leader."""
         self._waited_ms.pop(group.shard, None)
         group.election_steps.clear()
         if group.role == LEADER:
             self._won_at[group.shard] = self._core.counters.ticks
 
     def waiting_shards(self, stamping: Container[int], now: int) -> list[int]:
-        """The shards whose election timer stands still in this tick."""
+        """Return the shards whose election timer is paused in this tick for a slow quorum."""
         for shard in [shard for shard in self._waited_ms if shard not in stamping]:
             self._waited_ms[shard] += TICK_MS
             if self._waited_ms[shard] > WRITES_PER_STEP * MAX_DELAY_MS:

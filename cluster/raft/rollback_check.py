@@ -53,7 +53,10 @@ class _Remembered:
 
 
 class PeerMemory:
-    """What this node remembers of its peers; changes are written with the next batch."""
+    """The start number and log positions that each peer has reported to this node.
+
+    Changes are written with the next batch.
+    """
 
     def __init__(
         self, peers: Iterable[NodeId], rows: dict[NodeId, MarkRow], shards: Sequence[int]
@@ -68,7 +71,11 @@ class PeerMemory:
         self._dirty &= self._known.keys()
 
     def on_hello(self, peer: NodeId, hello: Hello, *, voter: bool = True) -> Welcome:
-        """Answer with the peer's stored marks; if the Hello is accepted, store its incarnation."""
+        """Return the answer to a peer's Hello, with the log positions that it has reported before.
+
+        The Hello is accepted, and its start number stored, unless this node has seen a later start
+        of the peer, or the same start with another nonce.
+        """
         known = self._known[peer]
         same = hello.incarnation == known.incarnation and hello.nonce == known.nonce
         accepted = same or hello.incarnation > known.incarnation
@@ -81,7 +88,10 @@ class PeerMemory:
         return welcome
 
     def merge(self, peer: NodeId, marks: Iterable[ShardMark]) -> list[int]:
-        """Keep the peer's highest mark for each shard; returns the shards with a new term."""
+        """Store the log positions that a peer reports, and keep the highest for each shard.
+
+        Returns the shards in which the peer's term has risen.
+        """
         known, new_terms = self._known[peer], []
         for mark in marks:
             if mark.shard not in self._shards:
@@ -96,7 +106,7 @@ class PeerMemory:
         return new_terms
 
     def mark_of(self, peer: NodeId, shard: int) -> ShardMark:
-        """The highest mark that the peer has reported; all zero if there is none, or no peer."""
+        """Return the highest log position that the peer has reported, or all zeros if none."""
         mark = self._known[peer].marks.get(shard) if peer in self._known else None
         return mark or ShardMark(shard, 0, 0, 0)
 
@@ -110,7 +120,7 @@ class PeerMemory:
 
     @property
     def dirty(self) -> bool:
-        """There are changes to write."""
+        """Whether there are changes that have not been added to a batch yet."""
         return bool(self._dirty)
 
     def write(self, batch: Batch) -> None:
@@ -136,11 +146,12 @@ def _later(old: ShardMark, new: ShardMark) -> ShardMark:
 
 
 class StartCheck:
-    """Passes when `needed` other voters have returned this node's marks.
+    """The check at a node's start that its disk is not behind what its peers remember of it.
 
-    It also waits for the remaining members, at most START_PATIENCE_NS. `needed` answers are enough
-    when two data centers are down. Otherwise a remaining member may be the only one that remembers:
-    disks that were rolled back together have also forgotten each other's marks.
+    It passes when `needed` other voters have sent back the log positions (*marks*) that this node
+    once reported. It also waits for the remaining members, for at most START_PATIENCE_NS. `needed`
+    answers are enough when two data centers are down. Otherwise a remaining member may be the only
+    one that remembers: disks that were rolled back together have also forgotten each other's marks.
     """
 
     def __init__(
@@ -186,11 +197,13 @@ class StartCheck:
         self._passed = not self._silent or now - self._enough_since >= START_PATIENCE_NS
 
     def on_welcome(self, peer: NodeId, welcome: Welcome) -> bool:
-        """Take a peer's answer; False if it is the first to refuse this node while it runs.
+        """Handle a peer's answer to this node's Hello.
 
-        At a start one refusal is enough, because that peer may be the only one that remembers. A
-        running node was accepted by two peers. If a second process had its id, more than one peer
-        would notice; so a single refusal may be a lie.
+        Returns False if this node is already running and only this peer refuses it.
+
+        At a start, one refusal stops the node, because that peer may be the only one that
+        remembers. A running node was accepted by two peers. If a second process had its id, more
+        than one peer would notice, so a single refusal may be a lie.
 
         Raises:
             HostStopped: the peer saw a later start of this node, or more than its disk has.

@@ -54,7 +54,7 @@ def is_server(core: HostState, peer: Peer, shard: ShardId, now: int) -> bool:
 
 
 class Shares:
-    """This node as a share server, and the others that it knows."""
+    """Decides whether this node may give a share, and lists the other nodes that give shares."""
 
     def __init__(
         self, core: HostState, rules: Rules, hashes: HashCheck, start_check: StartCheck
@@ -65,7 +65,7 @@ class Shares:
         self._start_check = start_check
 
     def served(self, groups: Iterable[Group]) -> list[int]:
-        """Those of the shards of which this node is a share server."""
+        """Return the shards among `groups` for which this node can give shares."""
         if self._core.stopped or self._obstacle():
             return []
         own = self._core.config.node_id
@@ -73,11 +73,11 @@ class Shares:
 
     @property
     def in_doubt(self) -> bool:
-        """A peer contradicts a state hash or a committed entry of this worker."""
+        """Whether a peer contradicts a state hash or a committed entry of this worker."""
         return self._hashes.contradicted or bool(self._core.contradicted and self._core.unsettled)
 
     def serves(self, shard: ShardId) -> bool:
-        """This node is a share server of the shard."""
+        """Whether this node can give shares for the records of the shard."""
         return bool(self.served([self._core.groups[shard]]))
 
     def _obstacle(self) -> str:
@@ -93,7 +93,7 @@ class Shares:
         return self._start_check.waiting_for
 
     def servers(self, shard: ShardId) -> list[ShareServer]:
-        """See `Host.share_servers`: one for each seat, in the order in which to ask them."""
+        """Return the nodes that give shares of the shard, one per seat, the best to ask first."""
         core, now = self._core, self._core.now()
         found: list[ShareServer] = []
         if self.serves(shard):
@@ -126,7 +126,7 @@ class Shares:
     def verdict(
         self, shard: ShardId, record_id: RecordId, era: Era, attempt_id: AttemptId
     ) -> ShareVerdict:
-        """See `Host.share_verdict`."""
+        """Decide whether this node may give its share for the attempt now, later, or not at all."""
         if shard not in self._core.groups:
             return NotAShareServer("another worker has the shard")
         if not self.serves(shard):
@@ -150,7 +150,7 @@ class Shares:
 def _by_ledger(
     core: HostState, rules: Rules, record: Record, record_id: RecordId, attempt_id: AttemptId
 ) -> ShareVerdict:
-    """Decide for an attempt that the applied record lists."""
+    """Decide by this node's ledger on a share for an attempt that the record already lists."""
     if record.active is None:
         return ShareRefused(ShareRefusal.NOT_ACTIVE)
     registration = record.active.registration_id

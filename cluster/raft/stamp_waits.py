@@ -1,9 +1,10 @@
-"""Finds the shards whose election waits for an HSM stamp, so that this time is not counted.
+"""Finds the shards whose election waits for a write to an HSM, so that their timers can pause.
 
-A request for votes and each answer leave a node only after its stamp, which may take
-longer than any timeout. But a node sends its marks before the stamp. So a peer whose mark
-has a term in which it has not spoken yet is writing a stamp. A peer may lie, so each wait for it
-ends after STAMP_WAIT_NS. Safety never depends on any of this (I10).
+A node sends a vote, or a request for votes, only after its HSM has recorded the term (the *stamp*).
+That may take longer than any timeout. But the node reports its position on disk (its *mark*) before
+the stamp. So if a peer's mark has a term in which the peer has sent no election message yet, the
+peer is writing a stamp. A peer may lie, so each wait for it ends after STAMP_WAIT_NS. Safety never
+depends on any of this (I10).
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class StampWaits:
-    """The shards in which an election may be under way."""
+    """Tracks the shards in which an election may be waiting for a write to an HSM."""
 
     def __init__(self, core: HostState, memory: PeerMemory) -> None:
         self._core = core
@@ -30,11 +31,11 @@ class StampWaits:
         self._electing: set[int] = set()
 
     def watch(self, shards: Iterable[int]) -> None:
-        """This node or a peer has a new term or vote on its disk for these shards."""
+        """Watch these shards, in which this node or a peer has stored a new term or vote."""
         self._electing.update(shards)
 
     def waiting_shards(self, unstamped: Container[int], now: int) -> list[int]:
-        """The shards whose election timer stands still in this tick."""
+        """Return the shards whose election timer is paused in this tick for an HSM stamp."""
         waiting = [
             shard
             for shard in sorted(self._electing)
@@ -50,13 +51,17 @@ class StampWaits:
             if peer is None or not (peer.heard(now) and peer.hsm):
                 continue
             marked = self._memory.term_of(node, group.shard)
-            if _is_awaited(group, peer, marked):
-                waits |= now < group.awaited.setdefault((node, marked), now + STAMP_WAIT_NS)
+            if _election_needs(group, peer, marked):
+                deadlines = group.peer_stamp_deadlines
+                waits |= now < deadlines.setdefault((node, marked), now + STAMP_WAIT_NS)
         return waits
 
 
-def _is_awaited(group: Group, peer: Peer, marked: int) -> bool:
-    """Whether the election depends on this peer, whose disk has the term `marked`."""
+def _election_needs(group: Group, peer: Peer, marked: int) -> bool:
+    """Whether this node should pause its election timer to wait for a message from `peer`.
+
+    `marked` is the highest Raft term that the peer has reported to have on its disk.
+    """
     spoken = peer.spoken.get(group.shard, (0, False))
     silent = spoken < (marked, False)
     if marked == group.term + 1:

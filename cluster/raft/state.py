@@ -11,11 +11,9 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from cluster.levels import LINK_4
 from cluster.limits import (
     ALARM_EVENT_NS,
     HEARD_NS,
-    HEARTBEAT_TICKS,
     LAGGING_DISK_MS,
     MAX_HELD_MESSAGES,
     MS,
@@ -36,7 +34,7 @@ from cluster.storage.disk_space import SpaceLevel
 from cluster.types import Access, InvariantError, NodeId, Seat, ShardId
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
 
     from cluster.api import Counters
     from cluster.membership.config import ClusterConfig
@@ -50,13 +48,14 @@ FOLLOWER, CANDIDATE, LEADER, PRE_CANDIDATE = range(4)
 ROLE_NAMES = ("follower", "candidate", "leader", "pre-candidate")
 
 UNKNOWN_CONDITION = Condition(Access.CLOSED, 0)
-"""A peer's condition until its process reports one: in doubt, the grace period pauses (I3)."""
+"""The condition assumed for a peer until it reports one. It counts as closed to clients, so that
+uncertainty pauses the grace period (I3)."""
 
 TermVote = tuple[int, int]
 
 
 class Group:
-    """One shard's Raft state; its records are in the overlay."""
+    """The Raft state of one shard on this node. The shard's records are in `HostState.overlay`."""
 
     def __init__(self, state: GroupState) -> None:
         row = state.row
@@ -91,35 +90,42 @@ class Group:
         # ---- as the HSM has it
         self.stamped: TermVote = (row.term, row.vote)
         # ---- messages that may not be sent yet
-        self.awaiting_disk: list[tuple[int, bytes]] = []
-        self.is_answer_awaited = True
-        """False if these messages only acknowledge entries that were committed when they came."""
-        self.awaiting_stamp: deque[tuple[int, bytes]] = deque(maxlen=MAX_HELD_MESSAGES)
-        # ---- see cluster.host.replication
-        self.waiting: dict[NodeId, int] = {}
-        """As the leader: for each node, the last entry whose commit it waits for."""
+        self.messages_needing_fsync: list[tuple[int, bytes]] = []
+        """(receiver, message) pairs that are held back until their batch is on disk."""
+        self.messages_needing_stamp: deque[tuple[int, bytes]] = deque(maxlen=MAX_HELD_MESSAGES)
+        """(receiver, message) pairs whose batch is on disk. They are held back until the HSM has
+        stamped the term and the vote."""
+        # ---- see cluster.raft.replication
+        self.got_committed_entries = False
+        """Whether the last raft-rs `Ready` brought new entries that were all committed already.
+        This is false until an entry of the current term is applied, because a new leader needs the
+        first answers to learn where the logs match."""
+        self.wanted_commits: dict[NodeId, int] = {}
+        """On the leader: for each node, the index of the last entry whose commit that node waits
+        for."""
         # ---- see cluster.raft.stamp_waits
-        self.awaited: dict[tuple[NodeId, int], int] = {}
-        """When each wait of this term ends, by peer and the term of its mark."""
+        self.peer_stamp_deadlines: dict[tuple[NodeId, int], int] = {}
+        """When this node stops waiting for a peer to write its HSM stamp. The key is the peer, and
+        the term that the peer has reported to be on its disk."""
         # ---- see cluster.raft.quorum_waits
         self.election_steps: set[tuple[int, int]] = set()
         """The kinds and terms of the election messages that have come in this term."""
         # ---- see cluster.snapshots.compaction
         self.erase_index = last_erasure(state.entries, row.applied)
-        """The log up to here may contain records that were erased since."""
+        """The log index up to which entries may contain records that have since been erased."""
 
     @property
     def is_stamped(self) -> bool:
-        """Whether the HSM has stamped the current term and vote; only then may this node lead."""
+        """Whether the HSM has recorded the current term and vote; only then may this node lead."""
         return self.stamped == (self.term, self.vote)
 
     def next_mark(self) -> ShardMark:
-        """The mark once the next batch is durable."""
+        """Return the log position that this node will have on disk after the next batch."""
         last = self.last_index if self.last_term == self.term else 0
         return ShardMark(self.shard, self.term, last, self.commit)
 
     def row(self, slot: int, records: int, state_hash: bytes) -> GroupRow:
-        """The row for the next batch."""
+        """Return the shard's row of the table `group`, to be written with the next batch."""
         if not self.truncated_index <= self.applied <= self.commit <= self.last_index:
             raise InvariantError(
                 f"shard {self.shard}: cut {self.truncated_index} <= applied {self.applied}"
@@ -144,7 +150,7 @@ class Group:
 
 
 class Peer:
-    """One other node: its link, its last status heartbeat, and frames in both directions."""
+    """What this node knows about one other node, and the frames that are queued to and from it."""
 
     def __init__(self, node_id: NodeId, seat: Seat) -> None:
         self.node_id = node_id
@@ -154,7 +160,8 @@ class Peer:
         """This node's marks, by shard, for the next frame to the peer."""
         self.unsent_status: StatusHeartbeat | None = None
         self.pong_offset: int | None = None
-        """While its status heartbeat is unanswered: the time in it minus that of its arrival."""
+        """The timestamp in the peer's unanswered status heartbeat, minus the time of its arrival
+        here. It is None once the heartbeat is answered."""
         self.quiet_ticks = 0
         """Ticks since the last frame to the peer."""
         self.answers = AnswerTime()
@@ -162,12 +169,12 @@ class Peer:
         """Frames, and when they arrived."""
         self.inbox_bytes = 0
         self.connected = False
-        self.version = LINK_4
-        """See `Network.version_of`. The outbox is emptied whenever this falls."""
+        """Whether the link to the peer is up. While any link is down, no follower is allowed to
+        lag."""
         self.well_since = 0
-        """Since when its link, HSM and disk have worked without a break."""
+        """The time since which the peer's link, HSM and disk have worked without a break."""
         self.welcomed = False
-        """It answered our Hello on this link."""
+        """Whether the peer has answered this node's Hello on the current link."""
         self.incarnation = 0
         """The incarnation in the peer's accepted Hello; frames with another one are dropped."""
         self.last_contact: int | None = None
@@ -176,7 +183,8 @@ class Peer:
         self._stalls_until = 0
         self.rtt_ns: int | None = None
         self.spoken: dict[int, tuple[int, bool]] = {}
-        """By shard: its last term in an election, and whether it has asked for pre-votes since."""
+        """For each shard, the last term in which the peer took part in an election, and whether it
+        has asked for pre-votes since."""
         # ---- from its last status heartbeat
         self.heartbeat_at: int | None = None
         self.hsm = False
@@ -189,28 +197,25 @@ class Peer:
 
     @property
     def write_ms(self) -> int:
-        """How long its writes take; 0 if they are fast."""
+        """How long the peer's disk writes take, or 0 if they are fast."""
         return self.condition.write_ms
 
     def delay_ms(self, now: int) -> int:
-        """How much later than usual its answers may come."""
+        """Return how much longer than usual the peer's answers may take."""
         stall_ms = NOTICED_DELAY_MS if now < self._stalls_until else 0
         return self.write_ms + max(stall_ms, (self.rtt_ns or 0) // MS - USUAL_RTT_MS)
 
-    def add_heartbeats(self, messages: list[tuple[int, bytes]], *, leads: bool) -> None:
-        """Queue heartbeats, which leave in this turn if this node `leads`, or their answers."""
-        self.outbox.add_heartbeats(messages)
-        if leads:
-            self.quiet_ticks = max(self.quiet_ticks, HEARTBEAT_TICKS)
-
     def contact(self, now: int) -> None:
-        """A frame of its present incarnation has come."""
+        """Record that a frame has arrived from the peer's current process."""
         if self._silent_ticks >= STALL_TICKS:
             self._stalls_until, self.well_since = now + STEADY_NS, now
         self.last_contact, self._silent_ticks = now, 0
 
     def tick(self, now: int) -> None:
-        """Note whether it is silent or unwell."""
+        """Count one more tick since the peer's last frame, and track how long it has been healthy.
+
+        That time begins anew while the peer is slow or its HSM does not work.
+        """
         self.quiet_ticks += 1
         self._silent_ticks = self._silent_ticks + 1 if self.connected else 0
         is_far = (self.rtt_ns or 0) >= (USUAL_RTT_MS + NOTICED_DELAY_MS) * MS
@@ -218,16 +223,16 @@ class Peer:
             self.well_since = now
 
     def heard(self, now: int) -> bool:
-        """Its last status heartbeat is recent enough to act on."""
+        """Whether the peer is connected and has recently sent a status heartbeat."""
         recent = self.heartbeat_at is not None and now - self.heartbeat_at <= HEARD_NS
         return self.connected and recent
 
     def serves(self, shard: int) -> bool:
-        """It gives shares of the shard."""
+        """Whether the peer reports that it can give shares for the records of the shard."""
         return has_shard(self.serves_bits, shard)
 
     def has_ledger(self, shard: int) -> bool:
-        """Its ledger of the shard is complete."""
+        """Whether the peer reports that its ledger of the shard is complete."""
         return has_shard(self.ledger_bits, shard)
 
 
@@ -244,7 +249,8 @@ class HostState:
     overlay: Overlay
     counters: Counters
     call_soon: Callable[[Callable[[], None]], None]
-    """Runs a call on the loop thread after the present one."""
+    """Schedules a function to run on the event loop's thread after the current call has
+    returned."""
     hsm: bool = True
     stopping: bool = False
     """The process is shutting down."""
@@ -253,9 +259,12 @@ class HostState:
     certificate_valid: bool = True
     overloaded: bool = False
     overloaded_until: int = 0
-    """Until when an overload that has ended still counts."""
+    """The time until which the node still counts as overloaded after an overload has ended."""
     access: Access = Access.OPEN
     """See `Host.set_access`."""
+    median_clock_ns: int | None = None
+    """The offset to add to `now()` to get the Unix time by the median of the nodes' clocks. It is
+    None until it is known."""
     stopped: bool = False
     """Nothing is sent or called back any more."""
     room: SpaceLevel = SpaceLevel.ENOUGH
@@ -266,46 +275,59 @@ class HostState:
     halted: bool = False
     """See `Host.halt`."""
     sibling_in_doubt: bool = False
-    """The state of another worker of this node is contradicted."""
+    """Whether another worker of this node is in doubt, because its state conflicts with a
+    peer's."""
     disk: DiskSpeed = field(default_factory=DiskSpeed)
     alarms: Alarms = field(default_factory=Alarms)
 
     @property
     def slow_disk(self) -> bool:
-        """A batch takes very long, or did a short time ago."""
+        """Whether a write to this node's disk is taking very long, or recently did."""
         return self.disk.is_slow(self.now())
 
     @property
     def unsettled(self) -> list[ShardId]:
-        """Contradicted shards that have committed nothing since.
+        """The shards that have committed nothing since a leader contradicted this node's log.
 
-        One peer may lie; a leader that continues the log from here proves that it did.
+        Until a shard commits again, it is unknown whether this node's log or that leader is wrong.
+        A new commit shows that the true leader continues this node's log, so the contradiction was
+        a lie.
         """
         known = self.contradicted.items()
         return [shard for shard, commit in known if self.groups[shard].commit <= commit]
 
     @property
     def reluctant(self) -> bool:
-        """This node avoids leadership: it hands over what it leads, and campaigns last."""
+        """Whether this node avoids leadership: it hands its shards over, and campaigns last."""
         return self.must_not_lead or self.slow_disk
 
     @property
     def must_not_lead(self) -> bool:
-        """This node is reluctant because it may soon be unable to lead at all."""
+        """Whether this node is stopping, drained, short of disk space, or has a bad certificate.
+
+        It then avoids leadership, because it may soon be unable to lead at all.
+        """
         short = self.room is not SpaceLevel.ENOUGH
         return self.stopping or self.drained or short or not self.certificate_valid
+
+    def median_time_ms(self) -> int | None:
+        """Return the Unix time in milliseconds by the median of the nodes' clocks, if known.
+
+        A jump of this node's own wall clock does not affect it.
+        """
+        return None if self.median_clock_ns is None else (self.median_clock_ns + self.now()) // MS
 
     def outdated(self) -> list[Group]:
         """The shards whose members come from a newer cluster file than this node's.
 
-        As leader, this node would leave members out. Judged for each shard: a leader in an attacked
-        data center may invent the revision, and that must not affect other shards.
+        As their leader, this node would not know all members. Each shard is judged alone, because a
+        compromised leader may invent a revision, which must not affect other shards.
         """
         revision = self.config.revision
         return [group for group in self.groups.values() if group.revision > revision]
 
     def hears_leader(self, group: Group, now: int) -> bool:
-        """This node leads the shard, or hears the node that does."""
+        """Whether this node leads the shard, or has recently heard from the node that does."""
         leader = self.peers.get(group.leader)
         return group.role == LEADER or (leader is not None and leader.heard(now))
 
@@ -317,21 +339,6 @@ class HostState:
     def now(self) -> int:
         """Monotonic nanoseconds."""
         return self.ports.clock.monotonic_ns()
-
-    def send(
-        self, shard: ShardId, messages: Iterable[tuple[int, bytes]], *, urgent: bool = True
-    ) -> None:
-        """Send Raft messages (receiver, message) with the next frames."""
-        for to, message in messages:
-            peer = self.peers.get(NodeId(to))
-            if peer is not None:  # it may have been replaced
-                peer.outbox.add_message(shard, message, urgent=urgent)
-
-    def hurry(self, group: Group, node: NodeId, *, is_appended: bool = True) -> None:
-        """Give a follower the log and its commit at once, with the next entry unless appended."""
-        if group.role == LEADER and (peer := self.peers.get(node)) is not None:
-            group.waiting[node] = group.last_index + (not is_appended)
-            peer.outbox.urgent |= is_appended and bool(peer.outbox)
 
     def ledger_refused(self, shard: ShardId, why: str) -> None:
         """Raise an alarm that the ledger refused a committed change; it names no record.
@@ -348,7 +355,7 @@ class HostState:
             self.alarm(text)
 
     def alarm(self, text: str, *, until: Callable[[], bool] = lambda: False) -> None:
-        """Show operators an event for ALARM_EVENT_NS, or `until` it is put right."""
+        """Show operators an alarm for ALARM_EVENT_NS. It ends sooner if `until()` becomes true."""
         end = self.now() + ALARM_EVENT_NS
         self.alarms.add(text, lambda: self.now() < end and not until(), is_condition=False)
 

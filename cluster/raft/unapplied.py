@@ -15,13 +15,13 @@ Entry = tuple[int, int, int, bytes]
 
 
 class UnappliedEntries:
-    """The end of one shard's log, after the applied index."""
+    """The entries of one shard's log that this node has stored but not yet applied."""
 
     def __init__(self, entries: Iterable[Entry], applied: int) -> None:
         self._entries = deque(each for each in entries if each[0] > applied)
 
     def add(self, entries: Sequence[Entry]) -> None:
-        """Note new entries, which replace all from the index of the first one on."""
+        """Record new entries, which replace all from the index of the first one on."""
         while self._entries and self._entries[-1][0] >= entries[0][0]:
             self._entries.pop()
         self._entries.extend(entries)

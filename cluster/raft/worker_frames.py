@@ -54,7 +54,7 @@ def split_frame(own: WorkerSlot, peer_workers: int, payload: bytes) -> list[tupl
 
 
 def _part(item: Item, worker: WorkerSlot) -> Item | None:
-    """What concerns this worker."""
+    """Return the part of a frame's item that concerns `worker`, or None if there is none."""
     match item:
         case RaftMessages():
             messages = [each for each in item.messages if worker.has(each[0])]
@@ -72,12 +72,16 @@ def _part(item: Item, worker: WorkerSlot) -> Item | None:
 
 
 class FrameJoiner:
-    """Makes the workers of one peer look like one host. It keeps at most three items of each."""
+    """Merges the frames of a peer's workers, so that the peer looks like one host.
+
+    It keeps at most three items from each worker: a Welcome, a status and a Condition.
+    """
 
     def __init__(self, own: WorkerSlot) -> None:
         self._own = own
         self._start = (0, 0)
-        """The peer's incarnation and number of workers: parts of two starts are never joined."""
+        """The peer's incarnation and number of workers. When either changes, the collected parts
+        are dropped, so that parts from two starts of the peer are never joined."""
         self._welcomes: dict[WorkerSlot, Welcome] = {}
         self._statuses: dict[WorkerSlot, StatusHeartbeat] = {}
         self._conditions: dict[WorkerSlot, Condition] = {}
@@ -109,7 +113,11 @@ class FrameJoiner:
         return encode_frame(replace(frame, items=items))
 
     def _join_welcome(self, sender: WorkerSlot, last: Welcome, needed: int) -> list[Welcome]:
-        """One worker can refuse, but only all can accept: each has some of the marks."""
+        """Combine the workers' answers to a Hello into one; return nothing while some are missing.
+
+        One refusal is passed on at once. An acceptance needs all workers, because each remembers
+        this node's log positions only for its own shards.
+        """
         if not last.accepted:
             self._welcomes.pop(sender, None)
             return [last]
@@ -121,7 +129,10 @@ class FrameJoiner:
         return [replace(last, marks=marks, voter=all(part.voter for part in parts.values()))]
 
     def _join_condition(self, sender: WorkerSlot, last: Condition) -> Condition:
-        """The worst of what each worker said last. News of a slow write cannot wait for all."""
+        """Return the worst of the conditions that the peer's workers last reported.
+
+        This does not wait for all workers, because news of a slow write is needed at once.
+        """
         self._conditions[sender] = last
         parts = self._conditions.values()
         return Condition(max(part.access for part in parts), max(part.write_ms for part in parts))
@@ -129,7 +140,10 @@ class FrameJoiner:
     def _join_status(
         self, sender: WorkerSlot, last: StatusHeartbeat, needed: int
     ) -> list[StatusHeartbeat]:
-        """Each part is used once, so that the others cannot speak for a worker that hangs."""
+        """Combine one status from each of the peer's workers; return nothing until all have come.
+
+        Each status is used only once, so that the peer falls silent if one of its workers hangs.
+        """
         self._statuses[sender] = last
         if len(self._statuses) < needed:
             return []

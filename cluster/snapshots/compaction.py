@@ -1,9 +1,9 @@
-"""Cuts the log, in memory and on disk.
+"""Compacts the Raft log by cutting off its oldest entries, in memory and on disk.
 
 The log is cut when it is too long. Within ten minutes after an Activate, Delete or Expire it is
-also cut up to that entry, even in a quiet shard: the erased registration is still in the entries
-before. It is never cut beyond what is durably applied here, nor beyond a snapshot that a follower
-waits for.
+also cut up to that entry, even in a quiet shard: the earlier entries still contain the registration
+that the command erased. It is never cut beyond what is durably applied here, nor beyond a snapshot
+that a follower waits for.
 """
 
 from __future__ import annotations
@@ -37,7 +37,8 @@ class Compaction:
         self._sender = sender
         self._found_at_start = {shard: group.erase_index for shard, group in core.groups.items()}
         self._planned: dict[ShardId, tuple[int, int]] = {}
-        """For each shard, the index up to which erased data is cut next, and when."""
+        """For each shard, the next planned cut that removes erased data from the log, as (index,
+        time)."""
 
     def tick(self, now: int) -> None:
         """Cut each log as far as necessary and possible."""
@@ -51,9 +52,11 @@ class Compaction:
             self._cut(group, min(target, limit))
 
     def _cut_by_erasure(self, group: Group, now: int) -> int:
-        """Plan one cut at a time, so that followers can still get the newest entries.
+        """Return the index up to which the log must be cut now to remove erased keys, or 0.
 
-        An erasure waits for at most two cuts. Entries from before this start may be due already.
+        Only one cut is planned at a time, so that followers can still get the newest entries. An
+        erased key is therefore gone after at most two cuts. Keys that were erased before this node
+        started may be overdue, so their cut is planned first.
         """
         at_start = self._found_at_start[group.shard], now + ERASE_AFTER_START_NS
         index, due = self._planned.setdefault(group.shard, at_start)

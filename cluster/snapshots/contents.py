@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class LedgerChanges:
-    """The rows that a snapshot adds or changes."""
+    """The rows of this node's ledger that a snapshot adds or changes."""
 
     rows: Pairs
     replaced: dict[RecordId, bytes]
@@ -43,7 +43,7 @@ class LedgerChanges:
     alarms: dict[RecordId, str]
 
     def leave_out(self, records: Iterable[RecordId]) -> None:
-        """Forget the changes and alarms of these records."""
+        """Drop the ledger changes and alarms that concern these records."""
         dropped: dict[bytes, bytes | None] = {}
         for record_id in records:
             self.alarms.pop(record_id, None)
@@ -57,12 +57,12 @@ class LedgerChanges:
 
 @dataclass(frozen=True, slots=True)
 class Parsed:
-    """The contents of a checked file, and what they mean for this node."""
+    """The contents of a checked snapshot file, and the changes it makes to this node's ledger."""
 
     records: Pairs
     census: Census
     own: Pairs
-    """This node's ledger rows before the changes."""
+    """This node's ledger rows, before the snapshot's changes are applied to them."""
     ledger: LedgerChanges
     complete: bool
     """The ledger was complete when its changes were worked out."""
@@ -76,10 +76,11 @@ def parse(
     file: str,
     manifest: SnapshotManifest,
 ) -> Parsed:
-    """Check the file, and compare it with the durable ledger.
+    """Check a fetched snapshot file, and compute how it changes this node's ledger.
 
     Raises:
-        SnapshotDamagedError: it is not what the manifest says, or no honest node has its records.
+        SnapshotDamagedError: the file does not match the manifest, or has records that no honest
+            node can have.
 
     """
     shards = worker.total_shards
@@ -105,7 +106,7 @@ def verifying_threads(cores: int, workers: int) -> int:
 def ledger_changes(
     rules: Rules, records: Pairs, own: Pairs, *, complete: bool, threads: int = 1
 ) -> LedgerChanges:
-    """Return how the records change this node's rows."""
+    """Return how a snapshot's records change `own`, the rows of this node's ledger."""
     eras = rules.first_era, rules.first_era + EPOCH_SPAN
     cluster_id = rules.cluster_id.bytes
     rows, others = usual_rows(records, own, cluster_id, rules.limit, eras, complete, threads)

@@ -1,9 +1,9 @@
-"""Files from and for other nodes: snapshots, and ledger rows for a new node (ADR 0011).
+"""Builds and fetches the files that nodes exchange: snapshots and ledger rows (ADR 0011).
 
-The disk needs free space of several times a file's size. Files on their way in have not taken all
-of theirs yet, so they are counted as well. The size of an own file is not known before it is
-written: writing stops where the file would take too much, and is tried again only with more space
-than that.
+The disk needs free space of several times a file's size. Files that are still being fetched have
+not used all of their space yet, so they are counted as well. The size of a file that this node
+builds is not known in advance. Writing stops when the file would take too much space, and is tried
+again only when more space is free.
 
 An offered file may be deleted or damaged. A receiver that fails to use it may be lying, so only the
 sender's own check decides whether the file is built again.
@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
-"""Errors of the process, which say nothing about the file that it has tried to read."""
+"""The errors that mean that this process is short of descriptors or memory. They do not show that
+the file is damaged."""
 
 
 class IncomingFiles:
@@ -68,11 +69,11 @@ class IncomingFiles:
         return copy
 
     def uncount(self, copy: str) -> None:
-        """Release the disk space reserved for a copy, although it may still arrive."""
+        """Stop reserving disk space for a fetched file, although it may still arrive."""
         self._sizes.pop(copy, None)
 
     def remove(self, copy: str) -> None:
-        """Delete a copy that was processed or is no longer wanted."""
+        """Delete a fetched file that was processed or is no longer wanted."""
         self.uncount(copy)
         self._ports.files.remove(copy)
 
@@ -86,11 +87,15 @@ class FileCheck:
         self._hashing: set[NodeId] = set()
         """The peers for which the file is being hashed."""
         self._pauses: dict[NodeId, tuple[int, int]] = {}
-        """For each peer, when the file may be hashed for it again, and the pause after that. Each
-        has its own, so that a liar does not delay the check for an honest peer."""
+        """For each peer, when the file may next be hashed at its request, and the pause after that.
+        The pauses are separate, so that a lying peer does not delay the check for an honest one."""
 
     def run(self, peer: NodeId, done: Callable[[bool], None]) -> None:
-        """Call `done(is_lost)`, at once unless the file exists and is due to be hashed."""
+        """Check whether the offered file is missing or damaged, and call `done(is_lost)`.
+
+        The file is hashed in the background, with growing pauses for each peer. If it is missing,
+        or may not be hashed for this peer yet, `done` is called at once.
+        """
         core, offer, files = self._core, self._offer, self._core.ports.files
         due, pause_ns = self._pauses.get(peer, (0, FILE_CHECK_NS))
         is_missing = self._is_missing()
@@ -117,7 +122,10 @@ class FileCheck:
         return False
 
     def _is_lost(self, result: bool | Exception) -> bool:  # noqa: FBT001 - the job's result
-        """Only damage raises an alarm, because an operator may delete the folder."""
+        """Whether the result of hashing shows that the file is missing or damaged.
+
+        Only damage raises an alarm, because an operator may delete the folder.
+        """
         if isinstance(result, FileNotFoundError):
             return True
         if result is True or (isinstance(result, OSError) and result.errno in SHORTAGES):
@@ -135,7 +143,7 @@ class FileBuilder:
     """Builds files of one kind for peers, on the background thread and one at a time."""
 
     def __init__(self, core: HostState, prefix: str, what: str) -> None:
-        """`prefix` begins the files' names, `what` names them in alarms."""
+        """`prefix` begins the name of each file, and `what` describes such a file in alarms."""
         self._core = core
         self._prefix = prefix
         self._what = what

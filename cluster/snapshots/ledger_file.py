@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class Merged(NamedTuple):
-    """The result of a merge."""
+    """The result of merging other seats' ledger rows with this node's."""
 
     rows: list[tuple[RecordId, LedgerRow]]
     """The rows of this node that change; none if a seat is refused."""
@@ -37,17 +37,17 @@ class Merged(NamedTuple):
 
 
 def own_chunks(view: ReadView, shard: ShardId) -> Iterator[bytes]:
-    """The stored rows of one shard, packed."""
+    """Return this node's stored ledger rows of one shard, as chunks of packed bytes."""
     return view.packed("ledger", record_prefix(shard, group_row(view, shard).slot))
 
 
 def own_rows(view: ReadView, shard: ShardId) -> Pairs:
-    """The stored rows of one shard."""
+    """Return this node's stored ledger rows of one shard, by record id."""
     return Pairs(b"".join(own_chunks(view, shard)))
 
 
 def row_in(rows: Pairs, record_id: bytes) -> LedgerRow | None:
-    """The row of one record; raises msgspec.DecodeError."""
+    """Return a record's ledger row from `rows`, or None; raises msgspec.DecodeError."""
     value = rows.get(record_id)
     return None if value is None else ledger.decode_row(value)
 
@@ -75,10 +75,11 @@ def build(store: Store, files: SnapshotFiles, shard: ShardId, name: str) -> Ledg
 
 
 def read(files: SnapshotFiles, name: str, offer: LedgerOffer, shards: int) -> Pairs:
-    """Read a fetched file, on the background thread; `merge` checks the values.
+    """Read a fetched file of ledger rows, on the background thread; `merge` checks the values.
 
     Raises:
-        SnapshotDamagedError: the file is not the one that was offered, or no list of this shard.
+        SnapshotDamagedError: the file is not the one that was offered, is malformed, or has a row
+            of another shard.
 
     """
     rows = read_pairs(files, name, size=offer.size, sha256=offer.sha256, most=MAX_LEDGER_ROWS)
@@ -88,10 +89,11 @@ def read(files: SnapshotFiles, name: str, offer: LedgerOffer, shards: int) -> Pa
 
 
 def merge(rules: Rules, own: Pairs, seats: Mapping[Seat, Pairs]) -> Merged:
-    """Check the rows of other seats and merge them with this node's, on the background thread.
+    """Check the ledger rows of other seats and merge them with this node's own.
 
-    Nearly all have the same bytes as this node's own. Those are valid, since the ledger checked id
-    and proof when it wrote its row, and a row that all agree on does not change.
+    This runs on the background thread. Only rows that differ from this node's are checked. The
+    others are valid, because this node verified id and proof when it wrote its own row, and the
+    merge does not change a row on which all agree.
     """
     differing: set[bytes] = set()
     refused: dict[Seat, str] = {}

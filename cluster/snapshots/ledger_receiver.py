@@ -59,11 +59,11 @@ class _Request:
 
 @dataclass(slots=True)
 class _SeatLedger:
-    """One seat's rows; the merge checks them."""
+    """The ledger rows that one seat has sent for a shard. They are checked only when merged."""
 
     node: NodeId
     index: int
-    """The seat's durable applied index when it read them."""
+    """The seat's durable applied index at the time when it read the rows."""
     rows: Pairs
     received_at: int
 
@@ -74,32 +74,39 @@ class _Shard:
 
     requests: dict[Seat, _Request] = field(default_factory=dict)
     fetching: dict[Seat, str] = field(default_factory=dict)
-    """The copies of files that are still wanted, even after the request timed out."""
+    """For each seat, the name of the ledger file that is being fetched. The file is still wanted
+    after the request has timed out."""
     ledgers: dict[Seat, _SeatLedger] = field(default_factory=dict)
-    """At most `threshold`; they do not change while `merging`."""
+    """The ledgers that have arrived, by seat. There are at most `threshold`, and they do not change
+    while `merging` is set."""
     not_before: dict[Seat, int] = field(default_factory=dict)
     """When a seat may be asked again."""
     merge_number: int = 0
     """Counts the merges, so that the result of an outdated one can be dropped."""
     merging: bool = False
     merged: list[tuple[RecordId, LedgerRow]] | None = None
-    """The rows of this node that the last merge changes, and that no batch has yet."""
+    """The rows of this node's ledger that the last merge has changed, and that are not yet in a
+    batch."""
     touched: set[RecordId] = field(default_factory=set)
     """Records whose row here may have changed since the merge read it."""
     try_at: int = 0
     behind_at: int = 0
-    """When this node last had no leader, or a snapshot to install."""
+    """The last time at which this node had no leader for the shard, or had a snapshot to
+    install."""
     lacking_since: int | None = None
     """Since when there has been no seat to ask."""
 
     @property
     def begun(self) -> bool:
-        """Files were requested or have arrived."""
+        """Whether any ledger file of this shard was requested or has arrived."""
         return bool(self.requests or self.fetching or self.ledgers)
 
 
 class LedgerReceiver:
-    """The shards whose ledger is not complete here; none on a founding node."""
+    """Fetches and merges other seats' ledgers for each shard whose ledger is incomplete here.
+
+    A founding node has no such shard.
+    """
 
     def __init__(
         self, core: HostState, rules: Rules, durability: Durability, incoming: IncomingFiles
@@ -137,9 +144,10 @@ class LedgerReceiver:
                 self._begin_merge(shard, state, now)
 
     def _follows(self, shard: ShardId) -> bool:
-        """The shard has a leader, and this node has caught up to its own admission.
+        """Whether the shard has a leader, and this node has applied the change that adds it.
 
-        Rows that came before the snapshot could not be merged, and would keep other shards waiting.
+        Ledger rows that arrived before that could not be merged, and would keep other shards
+        waiting.
         """
         group, own = self._core.groups[shard], self._core.config.node_id
         return group.leader != NO_NODE and own in group.learners + group.voters
@@ -173,7 +181,10 @@ class LedgerReceiver:
                 peer.outbox.add(LedgerRequest(shard))
 
     def _candidates(self, shard: ShardId, state: _Shard, now: int) -> list[Peer]:
-        """Peers to ask next: nearest first, reluctant ones last (they may lack disk space)."""
+        """Return the peers to ask next for their ledger, the nearest first.
+
+        Peers that avoid leadership come last, because they may lack disk space.
+        """
 
         def distance(peer: Peer) -> tuple[bool, float, Seat]:
             rtt = float("inf") if peer.rtt_ns is None else peer.rtt_ns
@@ -191,7 +202,7 @@ class LedgerReceiver:
         return sorted(fresh, key=distance)
 
     def link_lost(self, node: NodeId) -> None:
-        """The link to a peer is gone: ask another one at once."""
+        """Forget the requests to a peer whose link is lost, so that another is asked at once."""
         for state in self._shards.values():
             for seat in [seat for seat, each in state.requests.items() if each.node == node]:
                 del state.requests[seat]
@@ -199,7 +210,7 @@ class LedgerReceiver:
     # ---- files of rows
 
     def on_offer(self, peer: Peer, offer: LedgerOffer) -> None:
-        """A peer that was asked offers a file."""
+        """Fetch the ledger file that a peer offers, if this node asked for it and has room."""
         shard = ShardId(offer.shard)
         state = self._shards.get(shard)
         request = None if state is None else state.requests.get(peer.seat)
@@ -265,7 +276,7 @@ class LedgerReceiver:
         return len(state.ledgers) < self._core.config.threshold
 
     def _finish_file(self, state: _Shard, seat: Seat, file: str) -> bool:
-        """Delete a copy; returns whether it was still wanted."""
+        """Delete a fetched ledger file; return whether this node was still waiting for it."""
         self._incoming.remove(file)
         wanted = state.fetching.get(seat) == file
         if wanted:
@@ -274,7 +285,7 @@ class LedgerReceiver:
         return wanted
 
     def cancel(self) -> None:
-        """The disk is nearly full: drop all requests and files."""
+        """Drop all requests and fetched files, because the disk is nearly full."""
         for state in self._shards.values():
             for file in state.fetching.values():
                 self._incoming.remove(file)
@@ -322,10 +333,11 @@ class LedgerReceiver:
         core.ports.background.run(lambda: _merge(store, rules, shard, inputs), merged)
 
     def _drop_unreachable(self, shard: ShardId, state: _Shard, applied: int, now: int) -> None:
-        """Drop a seat's ledger if this node does not reach its index in time: it may be forged.
+        """Drop a seat's ledger if this node does not reach its log index in time.
 
-        If all ledgers are ahead they are kept: at most two seats lie, so this node is behind.
-        The time counts only while this node has a leader and no snapshot to install.
+        Such an index may be forged. But if all ledgers are ahead, they are kept: at most two seats
+        lie, so this node really is behind. The time counts only while this node has a leader and no
+        snapshot to install.
         """
         if all(each.index > applied for each in state.ledgers.values()):
             return
@@ -340,7 +352,7 @@ class LedgerReceiver:
                 )
 
     def ledger_changed(self, records: Iterable[RecordId]) -> None:
-        """Ledger rows of these records may have changed."""
+        """Remember that these records' ledger rows may have changed while a merge was running."""
         if self._shards:
             for record_id in records:
                 state = self._shards.get(ShardId(shard_of(record_id, self._core.config.shards)))
@@ -348,7 +360,7 @@ class LedgerReceiver:
                     state.touched.add(record_id)
 
     def snapshot_installed(self, shard: ShardId) -> None:
-        """A snapshot changed the ledger: merge again."""
+        """Restart the shard's merge, because a snapshot has changed this node's ledger."""
         state = self._shards.get(shard)
         if state is not None:
             state.merging = False
@@ -394,7 +406,10 @@ class LedgerReceiver:
 def _merge(
     store: Store, rules: Rules, shard: ShardId, inputs: dict[Seat, _SeatLedger]
 ) -> Merged | None:
-    """Runs on the background thread; None if this node has durably applied less than an input."""
+    """Merge other seats' ledger rows of a shard with this node's, on the background thread.
+
+    Returns None if this node has durably applied less of the log than one of those seats had.
+    """
     with store.reading() as view:
         if group_row(view, shard).applied < max(each.index for each in inputs.values()):
             return None

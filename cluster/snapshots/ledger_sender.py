@@ -34,7 +34,7 @@ class _File:
     offer: LedgerOffer
     check: FileCheck
     until: int
-    """When it is deleted."""
+    """The time at which the file is deleted."""
     members: frozenset[NodeId]
     """The peers when the file was begun. A node that joined later needs a newer file, because its
     predecessor may have given shares since then."""
@@ -42,7 +42,7 @@ class _File:
 
 
 class LedgerSender:
-    """The files of one node."""
+    """Builds files of this node's ledger rows, and offers them to the new nodes that ask."""
 
     def __init__(self, core: HostState) -> None:
         self._core = core
@@ -54,7 +54,7 @@ class LedgerSender:
         """Ledgers that were ever reported as complete; a later denial is ignored."""
 
     def on_request(self, peer: Peer, shard: ShardId, now: int) -> None:
-        """A new node asks for this node's rows."""
+        """Handle a new node's request for this node's ledger rows of a shard."""
         founder = peer.node_id in self._core.config.founders  # its ledger was complete at the start
         if founder or not self._core.groups[shard].durable_ledger:
             return
@@ -73,7 +73,10 @@ class LedgerSender:
             self._request(shard, peer.node_id)
 
     def _offer_again(self, shard: ShardId, file: _File, node: NodeId) -> None:
-        """Check the file first: a node that gets a damaged one does not ask again for a minute."""
+        """Offer an existing file to a node again, or rebuild it if it is missing or damaged.
+
+        The check comes first, because a node that gets a damaged file waits a minute to ask again.
+        """
 
         def checked(is_lost: bool) -> None:  # noqa: FBT001 - a callback
             peer = self._core.peers.get(node)
@@ -99,7 +102,7 @@ class LedgerSender:
         self._build_next()
 
     def _needs(self, node: NodeId, shard: ShardId) -> bool:
-        """The member's ledger of the shard is not complete yet."""
+        """Whether `node` is a member that has never reported a complete ledger of the shard."""
         peer = self._core.peers.get(node)
         if peer is not None and peer.has_ledger(shard):
             self._complete.add((node, shard))

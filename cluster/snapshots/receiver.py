@@ -50,7 +50,7 @@ class _Stage:
     peer: NodeId
     manifest: SnapshotManifest
     data: bytes
-    """The manifest as raft-rs carries it."""
+    """The snapshot's manifest, encoded as in the raft-rs message."""
     message: bytes
     file: str
     offer: tuple[NodeId, SnapshotManifest]
@@ -60,15 +60,15 @@ class _Stage:
     """Whether the background thread has begun to read the file, which takes memory."""
     parsed: Parsed | None = None
     unwritten: Iterator[tuple[Table, bytes]] = field(default_factory=lambda: iter(()))
-    """The pieces that the slot still lacks."""
+    """The pieces of the snapshot that are not yet written to the store."""
     touched: set[RecordId] = field(default_factory=set)
     """Records whose ledger row may have changed since the file was parsed."""
     stepped: bool = False
-    """raft-rs has the message."""
+    """Whether the snapshot's message has been passed to raft-rs."""
 
 
 class SnapshotReceiver:
-    """At most one snapshot for each shard."""
+    """Fetches, checks and installs snapshots, at most one at a time for each shard."""
 
     def __init__(
         self,
@@ -87,13 +87,13 @@ class SnapshotReceiver:
         self._next_progress = 0
 
     def active(self, shard: ShardId) -> bool:
-        """A snapshot of this shard is being fetched or staged."""
+        """Whether a snapshot of this shard is being fetched, checked or written to the store."""
         return shard in self._stages
 
     # ---- fetching
 
     def on_offer(self, peer: NodeId, group: Group, data: bytes, message: bytes) -> None:
-        """A peer sent a snapshot message: fetch its file first.
+        """Handle a peer's snapshot message. Its file is fetched before raft-rs gets the message.
 
         Raises:
             FrameError: the manifest is damaged, or belongs to another message.
@@ -141,7 +141,10 @@ class SnapshotReceiver:
         self._stages[shard] = _Stage(peer, manifest, data, message, file, (peer, manifest))
 
     def _may_offer(self, peer: NodeId, group: Group, term: int) -> bool:
-        """Whether the sender can be the leader: the known one, or any node with a later term."""
+        """Whether the snapshot's sender can be the shard's leader.
+
+        It cannot if its term is old, or if another node is known to lead in that term.
+        """
         status = self._core.raft.status(group.shard)
         other_leads = term == status.term and status.leader not in (NO_NODE, peer)
         if other_leads:
@@ -154,7 +157,7 @@ class SnapshotReceiver:
     def _has_foreign_members(
         self, peer: NodeId, group: Group, manifest: SnapshotManifest, message: bytes
     ) -> bool:
-        """True, with an alarm, if this node's cluster file rules out the snapshot's members."""
+        """Return True, with an alarm, if the snapshot's members conflict with the cluster file."""
         config = self._core.config
         voters, learners = (tuple(map(NodeId, ids)) for ids in self._core.raft.members_of(message))
         votes = config.node_id in group.voters
@@ -172,7 +175,8 @@ class SnapshotReceiver:
     def _decline(self, shard: ShardId, manifest: SnapshotManifest, message: bytes) -> None:
         """Pass an outdated snapshot to raft-rs, which declines it and tells the leader.
 
-        At the commit index itself raft-rs would take one of another term; no honest leader has one.
+        Raises FrameError if its term differs from that of the committed entry here. No honest
+        leader has such a snapshot, but raft-rs would accept one at exactly the commit index.
         """
         known = self._core.raft.term_at(shard, manifest.index)
         if known is not None and known != manifest.term:
@@ -190,7 +194,7 @@ class SnapshotReceiver:
             self._drop(shard, stage, "it could not be fetched")
 
     def _load_next(self) -> None:
-        """Check the fetched files that fit into memory, in the order of their offers."""
+        """Start checking fetched files in the order of their offers, as far as memory allows."""
         room = SNAPSHOT_MEMORY_BYTES // self._core.config.worker.count
         sizes = [stage.manifest.size for stage in self._stages.values() if stage.loaded]
         for shard, stage in self._stages.items():
@@ -224,7 +228,7 @@ class SnapshotReceiver:
         )
 
     def _drop(self, shard: ShardId, stage: _Stage, why: str) -> None:
-        """Give a snapshot up, and clear the slot that it was written to."""
+        """Abandon a snapshot, tell its sender, and have the rows that it has written deleted."""
         if self._stages.get(shard) is not stage:
             return
         del self._stages[shard]
@@ -253,7 +257,7 @@ class SnapshotReceiver:
             peer.outbox.add(SnapshotProgress(shard, manifest.name, state), 96)
 
     def tick(self, now: int) -> None:
-        """Check waiting files, and report progress to the leaders."""
+        """Start checking fetched snapshot files, and report progress to their senders."""
         if not self._stages:
             return
         self._load_next()
@@ -266,7 +270,10 @@ class SnapshotReceiver:
                     self._report(shard, *stage.offer, "going")
 
     def _gives_way(self, stage: _Stage) -> bool:
-        """Whether a newer offer would only wait until a fetch from a dead node times out."""
+        """Whether to abandon a fetch because its sender is gone and another node offers a snapshot.
+
+        The newer offer would otherwise have to wait until the fetch times out.
+        """
         sender = self._core.peers.get(stage.peer)
         is_disconnected = sender is None or not sender.connected
         return is_disconnected and not stage.fetched and stage.offer[0] != stage.peer
@@ -274,7 +281,7 @@ class SnapshotReceiver:
     # ---- staging
 
     def ledger_changed(self, records: list[RecordId]) -> None:
-        """Ledger rows of these records may have changed."""
+        """Remember that these records' ledger rows may have changed during a snapshot."""
         if not self._stages:
             return
         for record_id in records:
@@ -283,7 +290,10 @@ class SnapshotReceiver:
                 stage.touched.add(record_id)
 
     def stage_next(self) -> None:
-        """Add the next piece of each snapshot to the batch; step the message after the last."""
+        """Add the next piece of each checked snapshot to the batch.
+
+        After the last piece, pass the snapshot's message to raft-rs.
+        """
         for shard, stage in list(self._stages.items()):
             if stage.parsed is None or stage.stepped or shard in self._spare_slots.uncleared:
                 continue
@@ -292,7 +302,7 @@ class SnapshotReceiver:
                 stage.parsed, stage.loaded, stage.unwritten = None, False, iter(())
                 self._spare_slots.uncleared.add(shard)
             elif piece := next(stage.unwritten, None):
-                self._write(shard, *piece)
+                self._write(shard, *piece, stage.parsed.census.level)
             elif stage.manifest.index <= self._core.raft.status(shard).commit:
                 self._drop(shard, stage, "the log has caught up")
             elif self._awaits_leader(shard, stage):
@@ -303,20 +313,22 @@ class SnapshotReceiver:
                 self._drop(shard, stage, "raft refused it")
 
     def _awaits_leader(self, shard: ShardId, stage: _Stage) -> bool:
-        """Whether the term of the offer is over, and the next leader is not known yet."""
+        """Whether the snapshot was offered in an earlier term, and no new leader is known yet."""
         status = self._core.raft.status(shard)
         sent_in = RaftHeader.of(self._core.raft, stage.message).term
         return status.leader == NO_NODE and sent_in < status.term
 
-    def _write(self, shard: ShardId, table: Table, packed: bytes) -> None:
+    def _write(self, shard: ShardId, table: Table, packed: bytes, level: int) -> None:
         prefix = record_prefix(shard, self._core.overlay.shards[shard].slot ^ 1)
-        self._durability.batch.put_packed(table, prefix, packed)
+        batch = self._durability.batch
+        batch.put_packed(table, prefix, packed)
+        batch.level = max(batch.level, level)  # The records may arrive before the cluster file.
         self._durability.require_sync()
 
     # ---- installing
 
     def install(self, group: Group, data: bytes) -> Parsed:
-        """A Ready has the staged snapshot: put the whole change into this batch."""
+        """Switch the shard to the snapshot that raft-rs has accepted, all within the next batch."""
         shard = group.shard
         stage = self._stages.pop(shard, None)
         if stage is None or stage.parsed is None or not stage.stepped or stage.data != data:
@@ -371,7 +383,10 @@ class SnapshotReceiver:
 
 
 def _pieces(parsed: Parsed) -> Iterator[tuple[Table, bytes]]:
-    """Yield the packed rows of the new slot. A changed ledger row comes after the former one."""
+    """Yield a snapshot's records and ledger rows in pieces, for the shard's unused slot.
+
+    A changed ledger row comes after its earlier value, and so overwrites it.
+    """
     parts: list[tuple[Table, Pairs]] = [
         ("records", parsed.records),
         ("ledger", parsed.own),

@@ -1,9 +1,10 @@
 """The leader's side of a snapshot: build it, offer it, and report failures to raft-rs.
 
 raft-rs waits for ever for the result of a snapshot, so a failure is reported after an error, a lost
-link, or some seconds without a report of the receiver. raft-rs then offers the same snapshot again,
-which does not disturb a fetch that is still running. While a snapshot is under way, the log behind
-it is kept, up to a limit in bytes and minutes: without it the follower would need another snapshot.
+link, or some seconds without a progress report from the receiver. raft-rs then offers the same
+snapshot again, which does not disturb a fetch that is still running. While a snapshot is under way,
+the log entries after it are kept, up to a limit in bytes and minutes: without it the follower would
+need another snapshot.
 
 After a receiver has reported a failure, the file is checked. If it is missing or damaged, the
 snapshot is withdrawn, and raft-rs asks for a new one.
@@ -20,7 +21,7 @@ from cluster.limits import (
     SNAPSHOT_REUSE_NS,
     SNAPSHOT_SILENCE_NS,
 )
-from cluster.raft.messages import RaftHeader
+from cluster.raft.messages import SNAPSHOT, RaftHeader
 from cluster.raft.state import LEADER
 from cluster.snapshots.file_transfers import FileBuilder, FileCheck
 from cluster.snapshots.snapshot_file import SnapshotManifest, build, encode_manifest
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
     from cluster.raft.state import Group, HostState
     from cluster.schema import GroupRow
 
-MSG_SNAPSHOT = 7
 NO_LIMIT = 2**63
 
 
@@ -43,7 +43,7 @@ class _Offer:
     check: FileCheck
     made_at: int
     needed_at: int
-    """When it was last sent, or a receiver reported that it is still working on it."""
+    """When the offer was last sent, or a receiver last reported that it is still working on it."""
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class _Transfer:
 
 
 class SnapshotSender:
-    """Snapshots of the shards that this node leads."""
+    """Builds snapshots of the shards that this node leads, and tracks their transfers."""
 
     def __init__(self, core: HostState) -> None:
         self._core = core
@@ -71,7 +71,10 @@ class SnapshotSender:
             self._build(ShardId(shard))
 
     def _build(self, shard: ShardId) -> None:
-        """Build a snapshot, unless there is a reason to wait: raft-rs asks again."""
+        """Start to build a snapshot of the shard, unless one is on offer or none can be built now.
+
+        Skipping the request is harmless, because raft-rs repeats it.
+        """
         group = self._core.groups[shard]
         if self._builder.busy or group.role != LEADER or not self._builder.has_room(shard):
             return
@@ -123,11 +126,11 @@ class SnapshotSender:
             self._core.ports.files.remove(offer.manifest.name)
 
     def watch_messages(self, group: Group, messages: list[tuple[int, bytes]]) -> None:
-        """Note which peers are sent a snapshot."""
+        """Record which peers are sent a snapshot."""
         if group.shard not in self._offers:
             return
         for to, message in messages:
-            if RaftHeader.of(self._core.raft, message).kind == MSG_SNAPSHOT:
+            if RaftHeader.of(self._core.raft, message).kind == SNAPSHOT:
                 offer = self._offers[group.shard]
                 offer.needed_at = now = self._core.now()
                 self._transfers[group.shard, NodeId(to)] = _Transfer(offer.manifest.name, now)
@@ -158,12 +161,12 @@ class SnapshotSender:
         offer.check.run(node, checked)
 
     def link_lost(self, node: NodeId) -> None:
-        """The link to a receiver is gone."""
+        """Fail all snapshot transfers to a node, because the link to it is lost."""
         for key in [key for key in self._transfers if key[1] == node]:
             self._fail(*key)
 
     def tick(self, now: int) -> None:
-        """Give up transfers without a report, and old offers."""
+        """Fail the transfers whose receiver has fallen silent, and withdraw old snapshots."""
         for key, transfer in list(self._transfers.items()):
             if now - transfer.heard_at >= SNAPSHOT_SILENCE_NS:
                 self._fail(*key)
@@ -177,13 +180,16 @@ class SnapshotSender:
         self._core.raft.report_snapshot(shard, node, False)
 
     def not_leader(self, shard: ShardId) -> None:
-        """This node no longer leads the shard; the next leader builds its own snapshot."""
+        """Withdraw the snapshot of a shard that is no longer led here, and forget its transfers.
+
+        The next leader builds its own snapshot.
+        """
         self._withdraw(shard)
         for key in [key for key in self._transfers if key[0] == shard]:
             del self._transfers[key]
 
     def cut_limit(self, group: Group, now: int) -> int:
-        """The log must not be cut beyond this index."""
+        """Return the index beyond which the log must not be cut, because a snapshot is on offer."""
         offer = self._offers.get(group.shard)
         if offer is None or group.log_bytes > SNAPSHOT_HOLD_BYTES:
             return NO_LIMIT

@@ -33,7 +33,8 @@ if TYPE_CHECKING:
 ID_BYTES: Final = 32
 LENGTH_BYTES: Final = 4
 CENSUS_RECORDS: Final = 2_000
-"""Records in one call of the census, which takes memory for each before it checks the first."""
+"""How many records are counted and checked in one call. The call allocates memory for all of them
+before it checks the first."""
 HASH_BYTES: Final = 1 << 20
 """A sender that checks its own file reads it in pieces of this size."""
 
@@ -50,7 +51,8 @@ class SnapshotManifest(Struct, frozen=True, array_like=True, tag=1, forbid_unkno
     records: U64
     hash: Id32
     revision: U64 = 0
-    """The cluster file revision of the members; raft-rs carries the members themselves."""
+    """The revision of the cluster file from which the snapshot's members come. The list of members
+    itself is in the raft-rs message."""
 
 
 class SnapshotDamagedError(Exception):
@@ -109,12 +111,11 @@ def build(
 def read(
     files: SnapshotFiles, name: str, manifest: SnapshotManifest, shards: int, limit: int
 ) -> tuple[Pairs, census.Census]:
-    """The records of a fetched file, and their census.
+    """Read and check a fetched snapshot file; return its records, with their counts and hash.
 
     Raises:
         SnapshotDamagedError: the file does not match the manifest, or has a malformed record or
             one of another shard.
-
     """
     records = read_pairs(
         files, name, size=manifest.size, sha256=manifest.sha256, most=manifest.records
@@ -131,11 +132,10 @@ def read(
 
 
 def group_row(view: ReadView, shard: ShardId) -> GroupRow:
-    """The shard's group row.
+    """Read the shard's stored Raft state from the table `group`.
 
     Raises:
         SnapshotDamagedError: there is none.
-
     """
     stored = view.get("group", group_key(shard))
     if stored is None:
@@ -183,11 +183,11 @@ def is_intact(files: SnapshotFiles, name: str, *, size: int, sha256: bytes) -> b
 
 
 def read_pairs(files: SnapshotFiles, name: str, *, size: int, sha256: bytes, most: int) -> Pairs:
-    """Read a file of packed pairs.
+    """Read a file of packed (record id, value) pairs.
 
     Raises:
-        SnapshotDamagedError: size or SHA-256 differ, or the file has more than `most` pairs, or one
-            that is cut or out of order.
+        SnapshotDamagedError: size or SHA-256 differ, or the file has more than `most` pairs, or a
+            pair that is truncated or out of order.
 
     """
     data = b""

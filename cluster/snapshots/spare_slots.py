@@ -1,6 +1,7 @@
-"""Empties the slot that a shard does not use, in pieces, so that no batch grows with the vault.
+"""Deletes each shard's unused set of rows in pieces, so that no batch grows with the vault.
 
-That slot has the rows from before a snapshot, or those of a snapshot that was never installed.
+A shard has two *slots* for its records and ledger rows, and uses one at a time. The other may hold
+the rows from before a snapshot, or those of a snapshot that was never installed.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _TABLES: tuple[Table, ...] = ("records", "ledger")
 
 
 class SpareSlots:
-    """The unused slot of each shard of a worker."""
+    """Deletes the leftover rows in the unused one of each shard's two slots for records."""
 
     def __init__(self, core: HostState, durability: Durability) -> None:
         self._core = core
@@ -30,7 +31,10 @@ class SpareSlots:
         """The shards whose spare slot may have rows to delete; a crash can leave some in any."""
 
     def clear_next(self) -> None:
-        """Delete one piece in this turn's batch. No other batch may be under way."""
+        """Delete the next piece of an unused slot with this turn's batch.
+
+        Do not call this while another batch is being written.
+        """
         for shard in sorted(self.uncleared):
             lo, hi = slot_range(shard, self._core.overlay.shards[shard].slot ^ 1)
             for table in _TABLES:

@@ -1,9 +1,9 @@
-"""The locks and deletions that a node knows of, by log index (vault-backup.md).
+"""Tracks which records were locked or deleted, and at which log index (vault-backup.md).
 
-A lock or a deletion is called an ending. After it, the account keeps a record without a
-registration. A node reads every record when it starts or installs a snapshot, and collects such
-records then. It learns of later endings as it applies the log. So the journal is complete without a
-table on disk, and queries do not read the store.
+A lock, deletion or purge is called an ending. After it, the account keeps a record without an
+active registration. A node reads every record when it starts or installs a snapshot, and collects
+such records then. It learns of later endings as it applies the log. So its list of endings, the
+*journal*, is complete without a table on disk, and queries do not read the store.
 """
 
 from __future__ import annotations
@@ -12,18 +12,24 @@ import struct
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from cluster.state_machine.record import HiddenRecord, shown
 from cluster.types import EPOCH_SPAN
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from cluster.state_machine.record import Record
 
 ENTRY: Final = struct.Struct(">32sQB")
 """One entry of the journal: the record id, the era, and 1 for a lock or 0 for a deletion."""
 MOVED: Final = 2
 """In the last byte of an entry: the key has moved to a new vault, and this was its last era here.
-
-The deletion is listed too, in the next era. So the mark needs no level.
-"""
+The deletion is also listed as an ordinary entry in the next era, so this value needs no new format
+level."""
+HIDDEN: Final = 3
+"""In the last byte of an entry: the deletion has only hidden the key, and HIDDEN_KEY follows."""
+HIDDEN_KEY: Final = struct.Struct(">32sQ")
+"""The id of the hidden registration, and the time of its deletion in milliseconds."""
 Block: TypeAlias = tuple[int, bytes]
 """A log index, and entries of records that had ended by then."""
 
@@ -34,21 +40,43 @@ def entry_of(record_id: bytes, record: Record) -> bytes:
     # registration, its first registration is still pending.
     if record.active is not None or record.era % EPOCH_SPAN == 0:
         return b""
+    if isinstance(record, HiddenRecord):
+        key = HIDDEN_KEY.pack(record.hidden.registration.registration_id, record.hidden.deleted_ms)
+        return ENTRY.pack(record_id, record.era, HIDDEN) + key
     return ENTRY.pack(record_id, record.era, record.locked)
 
 
-class Journal:
-    """The endings of one shard.
+def split(entries: bytes) -> Iterator[bytes]:
+    """Yield the entries one by one; raises ValueError if the bytes end within an entry."""
+    end, hidden = 0, bytes([HIDDEN])
+    while (start := end) < len(entries):
+        end += ENTRY.size
+        if entries[end - 1 : end] == hidden:
+            end += HIDDEN_KEY.size
+        if end > len(entries):
+            raise ValueError("the last entry is incomplete")
+        yield entries[start:end]
 
-    A record appears at most once from the loaded state, and from the log after it with its last
-    move, its last other ending and its last repeated deletion.
+
+def count_entries(entries: bytes) -> int:
+    """Return the number of entries; raises ValueError as `split` does."""
+    return sum(1 for _ in split(entries))
+
+
+class Journal:
+    """The locks, deletions and purges (*endings*) of one shard's records.
+
+    A record has at most one entry from the loaded state. From the log after that state, it has at
+    most three: its last move to another vault, its last other ending, and its last repeated
+    deletion.
     """
 
     def __init__(self) -> None:
         self.loaded_at = 0
         """The log index of the most recently loaded state."""
         self.loaded: list[Block] = []
-        """The endings of that state, oldest first. `node.vault_backup.ending_dates` dates them."""
+        """The endings in the most recently loaded state, oldest first.
+        `node.vault_backup.ending_dates` finds out when they happened."""
         self.last_index = 0
         """No ending has a later index."""
         self._applied: dict[bytes, Block] = {}
@@ -61,16 +89,23 @@ class Journal:
     def note(
         self, index: int, record_id: bytes, before: Record | None, after: Record, *, moved: bool
     ) -> None:
-        """Record an ending if the log entry at `index` locked or deleted the record."""
-        if after.active is None and before is not None and after.era > before.era:
+        """Record an ending if the log entry at `index` locked, deleted or purged the record."""
+        if isinstance(before, HiddenRecord) and (kept := shown(after).active) is not None:
+            if kept != before.hidden.registration:  # A new key has destroyed the hidden one.
+                self._add(index, record_id, ENTRY.pack(record_id, after.era, False))
+        elif after.active is None and before is not None and after.era > before.era:
             mark = ENTRY.pack(record_id, before.era, MOVED) if moved else b""
             # A restore may undo a move, so a move must not displace an earlier ending.
             key = record_id + b"moved" if moved else record_id
             self._add(index, key, mark + entry_of(record_id, after))
 
     def note_deleted_again(self, index: int, record_id: bytes, record: Record) -> None:
-        """Record the deletion of an empty record, in the next era: its key may only have moved."""
-        if entry_of(record_id, record):
+        """Record that an already empty record was deleted again, as an ending in its next era.
+
+        The first deletion may have been a move to another vault, which a restore can undo. This
+        entry keeps such a restore from bringing the key back.
+        """
+        if entry_of(record_id, record) and not isinstance(record, HiddenRecord):
             self._add(index, record_id + b"again", ENTRY.pack(record_id, record.era + 1, False))
 
     def _add(self, index: int, key: bytes, entries: bytes) -> None:

@@ -1,4 +1,4 @@
-"""Each node's own count of the attempts that it may give shares for, safe against any log (I1).
+"""The ledger: each node's own count of guesses, which even a forged log cannot reset (I1).
 
 The record limits the guesses only if the log is honest. But Raft believes its leader. A compromised
 leader can send each follower another log, or a snapshot in which the list of attempts is empty
@@ -27,6 +27,7 @@ because the log cannot empty the row of a registration that stays current:
   old registration's id, because the id is a hash that covers the key.
 - The log could end a registration and bring it back. So the row has a `floor`, which never
   decreases, and a registration that was started in an era below it never becomes current again.
+  A deletion that can be undone does not end it: the row stays as it is until the purge.
 - A restore from a backup forgets floors and proofs. So each restore begins a new range of eras, an
   *epoch*, and registrations and proofs of other epochs do not count. The restored registration is
   current from the start (restore.md, Ledgers).
@@ -56,11 +57,13 @@ from cluster.state_machine.commands import (
     Id32,
     OutcomeStatus,
     ProveOutcome,
+    PurgeOutcome,
     RecordOutcome,
     RegisterOutcome,
     Sig64,
+    UndoOutcome,
 )
-from cluster.state_machine.record import MAX_LIMIT, Record, Registration, Rules
+from cluster.state_machine.record import MAX_LIMIT, Record, Registration, Rules, shown
 from cluster.state_machine.signatures import verified
 from cluster.types import MAX_COUNTER
 from quorumvault_engines.identifiers import prove_message, registration_id
@@ -72,7 +75,7 @@ MAX_ROW_BYTES: Final = 512 + 34 * MAX_ROW_IDS
 
 
 class Current(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The one registration that this node gives attempt shares for."""
+    """The one registration of an account for whose guesses this node gives shares."""
 
     registration_id: Id32
     birth_era: Counter
@@ -86,7 +89,10 @@ class Current(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
 
 
 class Proved(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The latest proof of `current` that this node verified; `era` is the signed one."""
+    """The latest password proof that this node has verified for the current registration.
+
+    `era` is the era that the proof signs.
+    """
 
     era: Counter
     attempt_id: Id32
@@ -97,12 +103,15 @@ class LedgerRow(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fiel
     """One account in the ledger of one node; never deleted. The tag is the format version."""
 
     floor: Counter
-    """The lowest birth era that can still become current: that of `current` plus one, if any."""
+    """The lowest birth era that a registration needs to become current. If there is a current
+    registration, this is its birth era plus one."""
     current: Current | None
-    """Without it, `proved` and `ids` are empty too."""
+    """The registration whose attempts this row counts. If it is None, `proved` and `ids` are empty
+    too."""
     proved: Proved | None
     ids: Annotated[tuple[Id32, ...], Meta(max_length=MAX_ROW_IDS)]
-    """The attempts since `proved`. Only a merge can put more than `limit` here."""
+    """The ids of the attempts since the proof in `proved`. Only a merge of ledgers can put more
+    than `limit` here."""
 
 
 NO_ROW: Final = LedgerRow(0, None, None, ())
@@ -165,9 +174,10 @@ class ShareRefusal(StrEnum):
     NOT_CHARGED = "not-charged"
     """The applied record does not list the attempt."""
     LEDGER_FULL = "ledger-full"
-    """The record lists it; the ledger has no room left for it, or holds more than `limit`."""
+    """The record lists the attempt, but the ledger has no room left for it, or holds more than
+    `limit`."""
     NOT_IN_LEDGER = "not-in-ledger"
-    """The record lists it; the ledger does not."""
+    """The record lists the attempt, but the ledger does not."""
 
 
 # ------------------------------------------------------------------ stored bytes
@@ -237,17 +247,18 @@ def _apply_outcome(
                 return row, None
             proof = Proved(grant.era, outcome.attempt_id, outcome.signature)
             return on_prove(rules, row, grant.registration_id, proof)
-        case RegisterOutcome():
+        case RegisterOutcome() | UndoOutcome():
             return row, None
         case ActivateOutcome(_, registration, _, _, birth_era, request, proof_key):
             if not done:
                 return row, None
             activated = Current(registration, birth_era, request, proof_key)
             return on_activate(rules, record_id, row, activated)
-        case ExpireOutcome():
+        case ExpireOutcome() | PurgeOutcome():
             return (_without_current(row) if done else row), None
         case DeleteOutcome(_, era):
-            return (_without_current(row, era) if done else row), None
+            is_final = done and outcome.undo_until_ms is None
+            return (_without_current(row, era) if is_final else row), None
         case _ as unreachable:
             assert_never(unreachable)
 
@@ -255,10 +266,11 @@ def _apply_outcome(
 def on_activate(
     rules: Rules, record_id: bytes, row: LedgerRow, activated: Current, *, complete: bool = True
 ) -> Updated:
-    """Make a registration current, with no attempts, unless one replaced it before.
+    """Make a registration the current one, with no attempts, unless it has been replaced before.
 
-    A ledger that is not `complete` also takes one of another epoch, since it may be the restored
-    one. It gives no shares until `ledger_merge.merge` has decided that.
+    A ledger that is not `complete` also accepts a registration from before the last restore,
+    because it may be the restored one. Such a ledger gives no shares until `ledger_merge.merge` has
+    decided that.
     """
     if row.current is not None and row.current.registration_id == activated.registration_id:
         return row, None
@@ -283,7 +295,7 @@ def on_charge(
 
 
 def on_prove(rules: Rules, row: LedgerRow, registration: bytes, proof: Proved) -> Updated:
-    """Empty the list for a valid proof of `current` that is newer than the last one."""
+    """Reset the row's attempts if the proof is valid for `current` and newer than the last one."""
     current = row.current
     if current is None or current.registration_id != registration:
         return row, LedgerAlarm.PROVE_OF_ANOTHER
@@ -310,6 +322,7 @@ def on_snapshot(
     """
     before = row or NO_ROW
     alarm = None
+    record = record and shown(record)
     if record is None:
         after = _without_current(before)
     elif record.active is None:
@@ -355,7 +368,7 @@ def _add_attempts(rules: Rules, row: LedgerRow, attempts: tuple[bytes, ...]) -> 
 
 
 def _without_current(row: LedgerRow, floor: int = 0) -> LedgerRow:
-    """End the current registration; none born before `floor` can become current any more."""
+    """End the current registration, and bar any that began in an era below `floor`."""
     if row.current is None and floor <= row.floor:
         return row
     return LedgerRow(max(row.floor, floor), None, None, ())
@@ -386,11 +399,11 @@ def share_refusal(
     """Return why this node must not give its share for an attempt, or None if it may.
 
     Args:
-        rules: of the cluster.
-        row: the *durable* one.
-        record: as applied here.
-        registration: the requested one.
-        attempt_id: computed from the KE1 that will be evaluated.
+        rules: the cluster's settings.
+        row: the account's *durable* ledger row.
+        record: the account's record as this node has applied it.
+        registration: the registration that the request names.
+        attempt_id: computed from the OPAQUE message KE1 that will be evaluated.
 
     """
     if record is None or record.active is None or record.active.registration_id != registration:

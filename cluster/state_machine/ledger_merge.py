@@ -46,11 +46,12 @@ def row_error(rules: Rules, record_id: bytes, row: LedgerRow) -> str | None:
 
 
 def merge(rules: Rules, own: LedgerRow | None, others: Sequence[LedgerRow | None]) -> LedgerRow:
-    """Merge the rows of one record (None: not stored) into one that counts no less than any.
+    """Merge several ledger rows of one record into a row that counts no less than any of them.
 
-    floor: the highest. current: that of the rows with this floor, or none if they differ. proved:
-    the latest of these rows. ids: those of the rows with this latest proof, cut at `limit` + 1,
-    since a node with more than `limit` gives no share.
+    None stands for a row that is not stored. The result has the highest `floor`. Its `current` is
+    that of the rows with this floor, or none if they differ. Its `proved` is the latest proof among
+    these rows, and its `ids` are those of the rows with that proof. They are cut at `limit` + 1,
+    because a node with more than `limit` gives no share.
 
     A registration of another epoch stays current only if all `others` name it. One of them is
     honest, so it is the restored one, and not one that the restore has left behind.

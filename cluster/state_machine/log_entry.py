@@ -6,13 +6,22 @@ be known (state-machine.md, Commands).
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 from msgspec import Struct
 
 from cluster.decoding import Decoder
-from cluster.state_machine.commands import Barrier, decode_command, erases_data
+from cluster.state_machine.commands import (
+    Barrier,
+    Hide,
+    Purge,
+    Undo,
+    decode_command,
+    erases_data,
+    unwrapped,
+)
 from quorumvault_engines.identifiers import shard_of
 
 if TYPE_CHECKING:
@@ -29,13 +38,17 @@ Proposed = tuple[int, int, int, bytes]
 class EntryData(
     Struct, frozen=True, array_like=True, tag=ENTRY_VERSION, forbid_unknown_fields=True
 ):
-    """The data of a normal entry. A new leader's first entry has no data instead."""
+    """The commands in a log entry that is no membership change.
+
+    A new leader's first entry has no data at all.
+    """
 
     commands: list[Proposed]
 
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = Decoder(EntryData)
+_UNDO_LEVEL_TAGS: Final = re.compile(b"hide|undo|purge")
 
 
 def encode_entry(commands: list[Proposed]) -> bytes:
@@ -60,6 +73,17 @@ def last_erasure(entries: Sequence[tuple[int, int, int, bytes]], applied: int) -
         if any(erases_data(decode_command(encoded)) for _, _, _, encoded in commands):
             return index
     return 0
+
+
+def needs_undo_level(data: bytes) -> bool:
+    """Whether a normal entry has a command that programs below `UNDO_LEVEL` do not know."""
+    if not _UNDO_LEVEL_TAGS.search(data):  # This spares nearly every entry the decoding.
+        return False
+    commands = (decode_command(encoded) for _, _, _, encoded in decode_entry(data))
+    return any(
+        not isinstance(each, Barrier) and isinstance(unwrapped(each), Hide | Undo | Purge)
+        for each in commands
+    )
 
 
 def check_entry(shard: int, shards: int, data: bytes) -> None:

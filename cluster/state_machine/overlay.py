@@ -30,12 +30,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 CACHED: Final = 4_096
-"""Decoded records and ledger rows that stay in memory after they became durable. An account in use
-is read several times within a second, and each read of the store costs a MAC and a decoding."""
+"""How many decoded records and ledger rows stay in memory after they became durable. An account in
+use is read several times within a second, and each read of the store costs a MAC and a decoding."""
 
 
 class ShardRecords:
-    """The records of one shard: their slot, count and hash, and the changes not durable yet."""
+    """Where one shard's records are stored, their count and hash, and their unwritten changes."""
 
     __slots__ = ("changed", "count", "durable_prefix", "hash", "prefix", "shard", "size", "slot")
 
@@ -46,7 +46,8 @@ class ShardRecords:
         self.changed: dict[RecordId, Record] = {}
         self._use(slot, count, state)
         self.durable_prefix = self.prefix
-        """That of the old slot, until the installation of a snapshot is durable."""
+        """The key prefix of the shard's rows on disk. While a snapshot is being installed, this
+        stays the old slot's prefix until the installation is durable."""
 
     def _use(self, slot: int, count: int, state: StateHash) -> None:
         self.slot = slot
@@ -55,7 +56,7 @@ class ShardRecords:
         self.hash = state
 
     def switch_slot(self, count: int, state: StateHash) -> None:
-        """Use the other slot, which a snapshot has filled."""
+        """Switch to the shard's other set of rows in the store, which a snapshot has filled."""
         self.changed = {}
         self._use(self.slot ^ 1, count, state)
 
@@ -78,7 +79,7 @@ class Overlay:
         self.ledger_changed: dict[RecordId, LedgerRow] = {}
         self._cached_records: OrderedDict[RecordId, Record] = OrderedDict()
         self._cached_rows: OrderedDict[RecordId, LedgerRow] = OrderedDict()
-        """Only durable rows."""
+        """A cache of ledger rows. It holds only rows that are already on disk."""
         self.snapshot_rows: dict[ShardId, Pairs] = {}
         """The ledger rows that snapshots changed; those in `ledger_changed` are newer."""
 
@@ -151,7 +152,10 @@ class Overlay:
     # ---- durability
 
     def write(self, batch: Batch) -> None:
-        """Add every change to the batch. The rows of a snapshot were staged with its records."""
+        """Add all changed records, ledger rows and events to the batch.
+
+        The ledger rows that a snapshot changed were already written together with its records.
+        """
         self.outbox.write(batch)
         for records in self.shards.values():
             for record_id, record in records.changed.items():
@@ -165,9 +169,9 @@ class Overlay:
             batch.put("meta", META_LEDGER, encode_row(totals))
 
     def mark_durable(self) -> list[RecordId] | None:
-        """The batch is durable; returns the records whose ledger rows it contained.
+        """Record that the batch is on disk, and return the records whose ledger rows it contained.
 
-        None stands for any record, after a snapshot.
+        After a snapshot the result is None, which means that any row may have changed.
         """
         self.outbox.mark_durable()
         for records in self.shards.values():
@@ -186,7 +190,7 @@ class Overlay:
         return durable
 
     def switch_slot(self, shard: ShardId, count: int, state: StateHash) -> None:
-        """The snapshot in the other slot becomes the state of the shard."""
+        """Switch the shard to the snapshot that was written to its unused set of rows."""
         self.shards[shard].switch_slot(count, state)
         self._cached_records.clear()
 

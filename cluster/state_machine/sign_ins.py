@@ -10,7 +10,10 @@ from cluster.state_machine.commands import Counter, SignIn
 
 
 class SignIns(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """What a record remembers of the sign-ins that guessed; times are `auth_time`, or 0."""
+    """What a record remembers about the sign-ins whose tokens have made guesses.
+
+    A sign-in is identified by the `auth_time` of its tokens; 0 means none.
+    """
 
     blocked_through: Counter = 0
     """Sign-ins at or before this time may not guess. A proof does not lower it."""
@@ -21,10 +24,11 @@ class SignIns(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
 
 
 def admit(known: SignIns, sign_in: SignIn, remaining: int) -> SignIns | None:
-    """Return the state after one more guess, or None if that needs a later sign-in.
+    """Count one more guess and return the new `SignIns`, or None if the user must sign in again.
 
-    So does the last of the `remaining` guesses. Otherwise one token could destroy a key that has
-    few guesses left, as all keys have after a restore.
+    A new sign-in is needed once `max_guesses` are used up. It is also needed for the account's last
+    `remaining` guess, if `known` has already counted a guess. Otherwise one token could destroy a
+    key that has few guesses left, as all keys have after a restore.
     """
     if known.guesses >= sign_in.max_guesses or (known.guesses and remaining == 1):
         known = SignIns(blocked_through=known.latest)

@@ -13,7 +13,8 @@ from typing import Final
 from quorumvault_engines._engines import ed25519_verify
 
 CACHED: Final = 1024
-"""Cached results, of about 500 bytes each: more than the proofs that are in progress at once."""
+"""How many results of signature checks are cached, at about 500 bytes each. That is more than the
+proofs that are in progress at once."""
 
 
 @lru_cache(maxsize=CACHED)

@@ -12,7 +12,10 @@ if TYPE_CHECKING:
 
 
 class Watchers:
-    """Callbacks by record. `run_later` must not call them before `notify` returns."""
+    """Keeps the callbacks that wait for a change of a record or of its ledger row.
+
+    `run_later` schedules each callback, and must not call it before `notify` returns.
+    """
 
     def __init__(self, run_later: Callable[[Callable[[], None]], None]) -> None:
         self._run_later = run_later
@@ -41,8 +44,9 @@ class Watchers:
     def any_watched(
         self, records: Iterable[RecordId], changed: Mapping[RecordId, LedgerRow]
     ) -> bool:
-        """Whether a share may wait for the row in `changed` of one of these records.
+        """Whether a request for a share may be waiting for one of these records' ledger rows.
 
-        Shares wait only for rows that list an attempt, which that of an activation does not.
+        `changed` has the rows that are not durable yet. A request waits only for a row that lists
+        an attempt, so the empty row after an activation does not count.
         """
         return any(x in self._callbacks and x in changed and changed[x].ids for x in records)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from cluster.levels import FIRST_LEVEL, UNDO_LEVEL
 from cluster.state_hash import StateHash, decode_hash
 from cluster.types import RecordId
 from quorumvault_engines._engines import Tally
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Census:
-    """The records of one shard."""
+    """A summary of one shard's records: their counts and hash, and those that need tracking."""
 
     count: int
     hash: StateHash
@@ -34,10 +35,15 @@ class Census:
     """The entries of the locked and deleted records (`cluster.state_machine.endings`)."""
     size: int
     """Bytes of the records in a snapshot file."""
+    hidden: bytes
+    """The hidden keys, as `cluster.state_machine.hidden_keys` loads them."""
+    level: int
+    """The format level that these records need: UNDO_LEVEL if any record uses a format of that
+    level, and otherwise FIRST_LEVEL. The levels in between need not be distinguished."""
 
     @classmethod
     def of(cls, tally: Tally) -> Census:
-        """Convert what the crate has counted."""
+        """Build a census from the counts that the Rust crate has made."""
         full = {RecordId(record_id): era for record_id, era in tally.full()}
         states = {
             RecordState.NONE: tally.count - tally.active - len(full) - tally.locked,
@@ -45,7 +51,17 @@ class Census:
             RecordState.EXHAUSTED: len(full),
             RecordState.LOCKED: tally.locked,
         }
-        return cls(tally.count, decode_hash(tally.hash()), states, full, tally.ended(), tally.size)
+        hidden = tally.hidden()
+        return cls(
+            count=tally.count,
+            hash=decode_hash(tally.hash()),
+            states=states,
+            full=full,
+            ended=tally.ended(),
+            size=tally.size,
+            hidden=hidden,
+            level=UNDO_LEVEL if hidden or tally.undone else FIRST_LEVEL,
+        )
 
 
 def of_records(chunks: Iterable[bytes], shard: int, shards: int, limit: int) -> Census:

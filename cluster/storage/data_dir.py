@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 FORMAT_VERSION: Final = 1
 SEVERAL_STORES_FORMAT: Final = 2
-"""Makes releases that know only `store/` refuse the directory before they touch it."""
+"""The format of a data directory with several stores. It makes releases that know only `store/`
+refuse the directory before they touch it."""
 FORMATS: Final = (FORMAT_VERSION, SEVERAL_STORES_FORMAT)
 LOCK_NAME: Final = "node.lock"
 IDENTITY_NAME: Final = "identity.json"
@@ -45,11 +46,11 @@ class DataDirError(Exception):
 
 
 class DataDirInUseError(DataDirError):
-    """Another process uses it (exit code 8)."""
+    """Another process uses the data directory (exit code 8)."""
 
 
 class DataDirForeignError(DataDirError):
-    """It belongs to another node or cluster, or is no data directory (exit code 8)."""
+    """The directory is another node's or cluster's, or is no data directory (exit code 8)."""
 
 
 class DirectoryIdentity(Struct, frozen=True, forbid_unknown_fields=True):

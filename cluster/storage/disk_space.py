@@ -8,7 +8,8 @@ acknowledges what it did not fsync.
 - FULL: it also accepts no log entry and no snapshot, because those make the store grow. It lags,
   proposes nothing, is no share server and starts no election. It still votes.
 
-Each threshold has a share and a size in bytes, but only the share applies to the store's map.
+Each threshold is both a fraction of the total and a size in bytes. Only the fraction applies to
+LMDB's memory map.
 """
 
 from __future__ import annotations
@@ -23,19 +24,25 @@ from cluster.types import check
 
 SHORT_SHARE: Final = 0.10
 SHORT_BYTES: Final = 1 << 30
-"""Upper bound of the SHORT threshold: a tenth of a large disk would be more than needed."""
+"""The upper bound of the free space below which a disk counts as SHORT. On a large disk, the usual
+tenth would be more than is needed."""
 FULL_SHARE: Final = 0.04
 FULL_BYTES: Final = 256 << 20
-"""Room for the batch in flight, the next one, and the pages that are copied on write."""
+"""The upper bound of the free space below which a disk counts as FULL. It leaves room for the batch
+in flight, the next one, and the pages that are copied on write."""
 HYSTERESIS: Final = 1.25
-"""A level ends only when this much more space is free than where it began."""
+"""A disk stops counting as SHORT or FULL only when its free space exceeds the threshold by this
+factor."""
 
 check(FULL_SHARE * HYSTERESIS < SHORT_SHARE, "disk space: FULL must end before SHORT does")
 check(FULL_BYTES * HYSTERESIS < SHORT_BYTES, "disk space: FULL must end before SHORT does")
 
 
 class Space(Struct, frozen=True):
-    """Bytes. `map_used` counts pages with data; LMDB reuses freed pages."""
+    """The space on the disk and in LMDB's memory map, in bytes.
+
+    `map_used` counts only pages with data, because LMDB reuses freed pages.
+    """
 
     map_used: int
     map_total: int
@@ -44,7 +51,7 @@ class Space(Struct, frozen=True):
 
 
 class SpaceLevel(Enum):
-    """From the best to the worst."""
+    """How much free space a node has, from the best level to the worst."""
 
     ENOUGH = "enough"
     SHORT = "short"
@@ -52,7 +59,10 @@ class SpaceLevel(Enum):
 
 
 def space_level(before: SpaceLevel, space: Space) -> SpaceLevel:
-    """Return the present level; it depends on the one `before`, see HYSTERESIS."""
+    """Return the level of free space.
+
+    Leaving the worse level `before` takes more free space than entering it did; see HYSTERESIS.
+    """
     if _is_below(space, FULL_BYTES, FULL_SHARE, was_below=before is SpaceLevel.FULL):
         return SpaceLevel.FULL
     if _is_below(space, SHORT_BYTES, SHORT_SHARE, was_below=before is not SpaceLevel.ENOUGH):
@@ -61,7 +71,7 @@ def space_level(before: SpaceLevel, space: Space) -> SpaceLevel:
 
 
 def disk_level(before: SpaceLevel, space: Space) -> SpaceLevel:
-    """Return the level of the disk alone, for files that take no room in the store's map."""
+    """Like `space_level`, but ignore LMDB's memory map. This is for files outside the store."""
     return space_level(before, replace(space, map_used=0))
 
 

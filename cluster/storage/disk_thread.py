@@ -4,8 +4,8 @@ LMDB ties a write transaction to its thread, and a commit blocks for as long as 
 one thread commits all batches, one at a time. After a failed commit, memory is ahead of the disk:
 the process ends at once and starts again from the durable state.
 
-The thread stays in the crate and wakes the loop through a socket, so it never takes the interpreter
-lock from the loop.
+The thread runs only Rust code and wakes the event loop through a socket, so it never takes the
+interpreter lock from the loop.
 """
 
 from __future__ import annotations
@@ -26,11 +26,12 @@ if TYPE_CHECKING:
     from cluster.storage.store import LmdbStore
 
 DISK_WATCHDOG_S: Final = 30.0
-"""A disk that needs longer for one batch has failed; the node must restart on a good one."""
+"""The time limit for writing one batch. A disk that needs longer has failed, and the node must
+restart on a good one."""
 
 
 class DiskThread:
-    """`cluster.ports.Disk`. Create and use it on the loop thread."""
+    """Commits batches to the store on its own thread. Create and use it on the loop thread."""
 
     def __init__(
         self,
@@ -39,9 +40,10 @@ class DiskThread:
         run_callback: Callable[[Callable[[], None]], None],
         on_commit: Callable[[float, int], None] = lambda _seconds, _writes: None,
     ) -> None:
-        """`run_callback` runs a callback of the host. `on_commit(seconds, writes)` is for metrics.
+        """Set up the thread that commits batches to `store`.
 
-        Both are called on the loop thread.
+        `run_callback` runs a callback of the host, and `on_commit(seconds, writes)` reports each
+        commit for metrics. Both are called on the loop thread.
         """
         self._store = store
         self._loop = loop
@@ -49,7 +51,8 @@ class DiskThread:
         self._on_commit = on_commit
         self._queue = CommitQueue()
         self._in_flight: tuple[Callable[[], None], int] | None = None
-        """The callback of a batch, and the number of its writes."""
+        """The completion callback and the number of writes of the batch that is being written, if
+        there is one."""
         self._clock = RunningClock(loop.time, DISK_WATCHDOG_S)
         self._submitted = 0.0
         self._stopped = False

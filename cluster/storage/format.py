@@ -52,15 +52,15 @@ class StoreError(Exception):
 
 
 class StoreInUseError(StoreError):
-    """Another process has opened it."""
+    """Another process has opened the store."""
 
 
 class StoreForeignError(StoreError):
-    """No Quorumvault store, or one of a newer version."""
+    """The directory holds no Quorumvault store, or one in a newer format."""
 
 
 class StoreWrongKeyError(StoreError):
-    """Its MACs were made with the key of another node."""
+    """The store's MACs were made with the key of another node."""
 
 
 class StoreDamagedError(StoreError):
@@ -72,7 +72,7 @@ class CommitFailedError(StoreError):
 
 
 def damaged(path: Path, error: Exception | str) -> StoreDamagedError:
-    """Add place and next step to what the crate found."""
+    """Return the error for damage that the Rust crate found, with the store's path and advice."""
     return StoreDamagedError(f"store {path}: {error}: {REPLACE_NODE}")
 
 
@@ -83,7 +83,7 @@ def check_state_key(state_key: bytes) -> None:
 
 
 class Macs:
-    """The MACs of single values outside an open store; never reveals K_state."""
+    """Computes and checks the MACs of single values without an open store. It hides its key."""
 
     __slots__ = ("_state_key",)
 
@@ -92,7 +92,7 @@ class Macs:
         self._state_key = state_key
 
     def mac(self, table: str, key: bytes, value: bytes) -> bytes:
-        """HMAC-SHA-256(K_state, enc("state", table, key, value))[:16]."""
+        """Return a row's MAC: HMAC-SHA-256(K_state, enc("state", table, key, value))[:16]."""
         return store_mac(self._state_key, table, key, value)
 
     def open(self, table: str, key: bytes, stored: bytes) -> bytes:
@@ -112,7 +112,7 @@ class Macs:
 
 
 def format_row(level: int) -> bytes:
-    """The value under FORMAT_KEY: magic and version."""
+    """Return the value that is stored under FORMAT_KEY: the magic bytes and the format version."""
     return MAGIC + u16(level + FORMAT_OFFSET)
 
 

@@ -1,7 +1,9 @@
-"""Where the stores of a node's workers are in its data directory, and the marker of a move.
+"""Locates the stores of a node's workers in its data directory.
 
-One worker has `store/`; worker I of N has `store-N/I/`. Only the HSM's stamp says which of these
-layouts counts. The marker says that the node made the other one itself, and so may delete it.
+A single worker has `store/`, and worker I of N has `store-N/I/`. A *move* copies the data to the
+layout for another number of workers, so two layouts can exist at once. Only the HSM's stamp says
+which of them is valid. A marker file shows that the node created the other one itself, and so may
+delete it.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ _MARKER: Final = re.compile(f"moving-{_COUNT}-to-{_COUNT}")
 
 
 def folder(data_dir: Path, workers: int) -> Path:
-    """The folder with all stores of this many workers."""
+    """Return the folder that holds the stores of a node with this number of workers."""
     return data_dir / (STORE_NAME if workers == 1 else f"{STORE_NAME}-{workers}")
 
 
@@ -44,7 +46,7 @@ def all_store_paths(data_dir: Path) -> list[Path]:
 
 
 def layouts(data_dir: Path) -> dict[int, list[Path]]:
-    """The LMDB files that exist, by their number of workers; raises OSError."""
+    """Return the existing LMDB files, by their layout's number of workers; raises OSError."""
     found: dict[int, list[Path]] = {}
     for entry in sorted(data_dir.iterdir()):
         if match := _FOLDER.fullmatch(entry.name):
@@ -75,12 +77,12 @@ def remove(data_dir: Path, workers: int) -> None:
 
 
 def marker(data_dir: Path, source: int, target: int) -> Path:
-    """The empty file that exists from the first to the last step of a move."""
+    """Return the path of the empty file that marks a running change of the number of workers."""
     return data_dir / f"moving-{source}-to-{target}"
 
 
 def unfinished_move(data_dir: Path) -> tuple[int, int] | None:
-    """The numbers of workers before and after an interrupted move; raises OSError."""
+    """Return the old and new number of workers if a change was interrupted; raises OSError."""
     for entry in sorted(data_dir.iterdir()):
         if (match := _MARKER.fullmatch(entry.name)) and match[1] != match[2]:
             return int(match[1]), int(match[2])
@@ -88,7 +90,10 @@ def unfinished_move(data_dir: Path) -> tuple[int, int] | None:
 
 
 def spare_copies(data_dir: Path) -> list[Path]:
-    """The LMDB files of unfinished rewrites, which the next start deletes; raises OSError."""
+    """Return the LMDB files that an interrupted conversion or compaction of a store has left.
+
+    The next start deletes them. Raises OSError.
+    """
     copies = (file.parent / CONVERTING / DATA_FILE for file in data_files(data_dir))
     return [file for file in copies if file.exists()]
 

@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 
 
 class OpenFile:
-    """The file that is at `path` now, and that the caller keeps open. Raises OSError if none is."""
+    """Remembers which file is at `path` now, while the caller keeps that file open.
+
+    Raises OSError if there is no such file.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path, self._name = path, str(path)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class Scanned(NamedTuple):
-    """The level of a store, and what `Store.take_tally` returns."""
+    """The result of a scan: the store's format level, and the counts for `Store.take_tally`."""
 
     level: int
     tallies: dict[tuple[str, bytes], Tally | None]
@@ -64,7 +64,10 @@ def scan(path: Path, state_key: bytes, workers: int = 1) -> Scanned:
 
 
 def _shards_and_limit(file: StoreFile, macs: Macs) -> tuple[int, int] | None:
-    """As in the store's identity; `boot` refuses a store that has records but no valid identity."""
+    """Return the number of shards and the guess limit from the store's identity row, or None.
+
+    None is safe, because `boot` refuses a store that has records but no valid identity.
+    """
     stored = file.look_up("meta", META_IDENTITY)
     if stored is None:
         return None

@@ -32,7 +32,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 
 
 def is_plain(name: str) -> bool:
-    """Whether it is a valid file name here; no such name leaves the directory."""
+    """Whether `name` is valid for a snapshot file. A valid name cannot lead to another folder."""
     return _NAME.fullmatch(name) is not None
 
 
@@ -55,10 +55,10 @@ def snapshot_bytes(path: Path) -> int:
 
 
 class _PacedFile(io.BufferedWriter):
-    """Goes to disk in small steps.
+    """A file that is synced to disk in small steps while it is written.
 
-    The kernel would write hundreds of megabytes at once. The store's fsync would wait behind them
-    for seconds, and the node would lose the shards that it leads.
+    The kernel would otherwise write hundreds of megabytes at once. The store's fsync would wait
+    behind them for seconds, and the node would lose the shards that it leads.
     """
 
     _unsynced = 0
@@ -73,7 +73,7 @@ class _PacedFile(io.BufferedWriter):
 
 
 class SnapshotDirectory:
-    """`cluster.ports.SnapshotFiles` in an existing directory."""
+    """Creates, reads and deletes snapshot files in an existing directory."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -47,11 +47,13 @@ if TYPE_CHECKING:
     from quorumvault_engines._engines import CommitQueue, StoreOp, StoreView, Tally
 
 DEFAULT_MAP_BYTES: Final = 64 << 30
-"""The file is sparse: an unused map costs 48 KiB of memory. Growing it would kill live readers."""
+"""The size of LMDB's memory map. It is large from the start, because growing it would break open
+readers. The file is sparse, and an unused map costs only 48 KiB of memory."""
 MIN_MAP_BYTES: Final = 1 << 20
 FIRST_ITEMS: Final = 4
 MAX_ITEMS: Final = 1024
-"""`items` reads ahead, at first little: many callers stop after the first row."""
+"""The most rows that `items` reads ahead. It starts with fewer, because many callers stop after the
+first row."""
 
 
 class _View:
@@ -64,14 +66,14 @@ class _View:
         self._path = path
 
     def get(self, table: Table, key: bytes) -> bytes | None:
-        """See `ReadView`."""
+        """Return the value under `key` without its MAC, or None."""
         try:
             return self._view.get(table, key)
         except (StoreDamage, OSError) as error:
             raise _unreadable(self._path, error) from error
 
     def items(self, table: Table, lo: bytes, hi: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """See `ReadView`."""
+        """Yield the (key, value) pairs with lo ≤ key < hi, in ascending order."""
         rest: bytes | None = lo
         most = FIRST_ITEMS
         while rest is not None:
@@ -85,7 +87,7 @@ class _View:
     def packed(
         self, table: Table, prefix: bytes, shard: int = 0, shards: int = 1
     ) -> Iterator[bytes]:
-        """See `ReadView`."""
+        """Yield the shard's rows whose key is `prefix` and a record id, in packed chunks."""
         rest: bytes | None = prefix
         while rest is not None:
             try:
@@ -97,7 +99,7 @@ class _View:
 
 
 class LmdbStore:
-    """`cluster.ports.Store`. Create it with `LmdbStore.open`.
+    """A node's durable store in LMDB. Create it with `LmdbStore.open`.
 
     Every read raises StoreDamagedError for a value that is not the one that was written.
     """
@@ -112,7 +114,7 @@ class LmdbStore:
         self._closed = False
         self._failed = False
         self._writes = 0
-        """Of the latest batch."""
+        """The number of writes in the latest batch, for error messages."""
 
     @classmethod
     def open(
@@ -143,7 +145,10 @@ class LmdbStore:
         return cls(file, env, lock, scanned)
 
     def take_tally(self, table: Table, prefix: bytes) -> Tally | None:
-        """See `Store`."""
+        """Return the counts and hash of the rows under `prefix`, as computed on opening the store.
+
+        The result is None once a batch was written, on a second call, or if a row is not valid.
+        """
         return self._tallies.pop((table, prefix), None)
 
     def get(self, table: Table, key: bytes) -> bytes | None:
@@ -154,14 +159,14 @@ class LmdbStore:
             raise _unreadable(self._path, error) from error
 
     def items(self, table: Table, lo: bytes, hi: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """See `ReadView`; all rows are of one consistent state."""
+        """Yield the (key, value) pairs with lo ≤ key < hi in order, from one consistent state."""
         with self.reading(release_gil=False) as view:
             yield from view.items(table, lo, hi)
 
     def packed(
         self, table: Table, prefix: bytes, shard: int = 0, shards: int = 1
     ) -> Iterator[bytes]:
-        """See `ReadView`; all rows are of one consistent state."""
+        """Yield the shard's rows under `prefix` in packed chunks, from one consistent state."""
         with self.reading() as view:
             yield from view.packed(table, prefix, shard, shards)
 
@@ -195,7 +200,7 @@ class LmdbStore:
             self._env.commit(self._ops(batch))
 
     def submit(self, batch: Batch, queue: CommitQueue) -> None:
-        """Leave the commit to the thread that runs `serve`; the queue tells when it is done."""
+        """Queue the batch for the thread that runs `serve`. The queue reports when it is done."""
         queue.submit(self._ops(batch))
 
     def serve(self, queue: CommitQueue) -> None:
@@ -233,7 +238,7 @@ class LmdbStore:
 
     @property
     def level(self) -> int:
-        """The level in the format row."""
+        """The format level that the store's format row states."""
         return self._level
 
     def space(self) -> Space:
@@ -252,7 +257,7 @@ class LmdbStore:
         return Space(used, total, disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
 
     def close(self) -> None:
-        """End all reads, close the store and release the lock; does nothing the second time."""
+        """End all reads, close the store and unlock it; does nothing the second time."""
         if not self._closed:
             self._closed = True
             self._env.close()

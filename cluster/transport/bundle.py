@@ -92,7 +92,7 @@ class LinkBundle:
         return self.links[worker_of(shard, self.workers, self._own.total_shards)]
 
     def send(self, channel: int, payload: bytes, shard: int | None) -> bool:
-        """See `PeerLinks.send`."""
+        """Queue a frame for the peer's workers; return False if it was dropped."""
         if not self.connected:
             return False
         if len(self.links) == 1:
@@ -105,7 +105,7 @@ class LinkBundle:
         return sent
 
     def record_heartbeat_answer(self, round_trip_s: float) -> None:
-        """Pass the answer on if there is only one link.
+        """Tell the link that the peer has answered a heartbeat, if there is only one link.
 
         With several links, it is unknown which link has carried the heartbeat.
         """

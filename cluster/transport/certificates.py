@@ -1,9 +1,9 @@
 """The certificates of a cluster, and the TLS contexts that use them.
 
 A certificate names its owner with one URI: `quorumvault://<cluster>/node/<id>` for a node,
-`quorumvault://<cluster>/operator/<name>` for a person. Raft messages and share requests are
-accepted by this identity (I2, I9). A certificate without such a URI, with two, or with that of
-another cluster is refused. All listeners speak TLS 1.3 only (I11).
+and one with the role and the name for an operator (crypto.md, Operators). Raft messages and share
+requests are accepted by this identity (I2, I9). A certificate without such a URI, with two, or with
+that of another cluster is refused. All listeners speak TLS 1.3 only (I11).
 
 The subject of a node has `OU=seat <n>`, which clients pin. In a restored vault it also has
 `OU=restore <epoch>`, which tells the restored nodes from the earlier ones.
@@ -21,7 +21,7 @@ import re
 import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -54,7 +54,21 @@ APPLE_MAX_DAYS: Final = 825
 """Apple's limit for a server certificate under a private CA (support article 103769)."""
 
 OPERATOR_NAME = re.compile(r"[A-Za-z0-9._-]{1,63}")
-_OPERATOR_URI = re.compile(rf"quorumvault://([0-9a-f-]{{36}})/operator/({OPERATOR_NAME.pattern})")
+SERVICES_OPERATOR: Final = "services"
+"""The operator's name in the backup service's certificate."""
+
+Role = Literal["viewer", "support", "backup", "admin"]
+_ROLES: Final[dict[str, Role]] = {
+    "viewer": "viewer",
+    "support": "support",
+    "backup": "backup",
+    "operator": "admin",
+}
+"""Maps the word in an operator certificate's URI to a role. Nodes of 0.10.0 accept only the word
+`operator`, and give it all rights."""
+_OPERATOR_URI = re.compile(
+    rf"quorumvault://([0-9a-f-]{{36}})/({'|'.join(_ROLES)})/({OPERATOR_NAME.pattern})"
+)
 
 
 class CertificateError(Exception):
@@ -86,9 +100,10 @@ class NodeIdentity:
 
 @dataclass(frozen=True, slots=True)
 class OperatorIdentity:
-    """A person with access to the admin listeners."""
+    """A person or service with access to the admin listeners."""
 
     name: str
+    role: Role
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,9 +120,10 @@ def node_uri(cluster_id: UUID, node_id: int) -> str:
     return f"quorumvault://{cluster_id}/node/{node_id}"
 
 
-def operator_uri(cluster_id: UUID, name: str) -> str:
+def operator_uri(cluster_id: UUID, name: str, role: Role = "admin") -> str:
     """Return the URI in an operator's certificate."""
-    return f"quorumvault://{cluster_id}/operator/{name}"
+    word = "operator" if role == "admin" or (name, role) == (SERVICES_OPERATOR, "backup") else role
+    return f"quorumvault://{cluster_id}/{word}/{name}"
 
 
 def create_authority(
@@ -115,9 +131,9 @@ def create_authority(
 ) -> Authority:
     """Create an ECDSA P-256 authority that cannot sign other authorities (path length 0).
 
-    If the new authority succeeds `after`, its subject has its own number and the `origin`. The two
-    subjects must differ, because some TLS libraries try only the first authority with a matching
-    name.
+    If it replaces the authority `after`, its subject includes its `authority_number` and the
+    cluster's `origin`. The two subjects must differ, because some TLS libraries try only the first
+    authority with a matching name.
     """
     key = ec.generate_private_key(ec.SECP256R1())
     units = [] if after is None else [f"authority {authority_number(after) + 1}", origin(after)]
@@ -177,7 +193,7 @@ def issue(
     if key is None:
         private = ec.generate_private_key(ec.SECP256R1())
         key, key_pem = private.public_key(), private_pem(private)
-    not_before, not_after = _validity(days)
+    not_before, not_after = _validity(days, server=server)
     certificate = (
         x509.CertificateBuilder()
         .subject_name(_name(uri.rpartition("/")[2], units))
@@ -206,29 +222,6 @@ def issue(
     return Issued(certificate.public_bytes(serialization.Encoding.PEM), key_pem)
 
 
-def with_alias(authority: Authority, issued: Issued, uri: str) -> Issued:
-    """Append a copy of the node's certificate, with `uri` as its identity and for servers only."""
-    ca_cert, ca_key = _read_authority(authority)
-    own = x509.load_pem_x509_certificate(issued.cert_pem)
-    builder = x509.CertificateBuilder(
-        issuer_name=ca_cert.subject,
-        subject_name=own.subject,
-        public_key=own.public_key(),
-        serial_number=x509.random_serial_number(),
-        not_valid_before=own.not_valid_before_utc,
-        not_valid_after=own.not_valid_after_utc,
-    )
-    for extension in own.extensions:
-        value = extension.value
-        if isinstance(value, x509.SubjectAlternativeName):
-            value = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri), *value[1:]])
-        elif isinstance(value, x509.ExtendedKeyUsage):
-            value = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
-        builder = builder.add_extension(value, extension.critical)
-    alias = builder.sign(ca_key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
-    return Issued(issued.cert_pem + alias, issued.key_pem)
-
-
 def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     """Whether `authority` signed the certificate; dates are not checked."""
     try:
@@ -239,9 +232,10 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 
 def in_use_from(certificate: x509.Certificate) -> dt.datetime:
-    """Return the time from which a certificate's age counts, without the backdating for phones.
+    """Return the time from which a certificate's age counts.
 
-    `issue` records that time as the start of the private key's usage period. A certificate from an
+    Its validity begins earlier, because it is backdated for phones with wrong clocks. So `issue`
+    records the true time as the start of the private key's usage period. A certificate from an
     external authority or from a release before 0.5.0 has no such record, so the start of its
     validity is returned.
     """
@@ -252,6 +246,12 @@ def in_use_from(certificate: x509.Certificate) -> dt.datetime:
         return begins
     recorded = (period.not_before or begins).replace(tzinfo=dt.UTC)
     return recorded if begins <= recorded <= begins + BACKDATING else begins
+
+
+def issued_at(certificate: x509.Certificate) -> dt.datetime:
+    """Return when a certificate was issued. The vault's own authority records that time exactly."""
+    begins = in_use_from(certificate)
+    return begins + CLOCK_SKEW if begins > certificate.not_valid_before_utc else begins
 
 
 def to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
@@ -279,7 +279,9 @@ def peer_identity(der: bytes, cluster_id: UUID) -> NodeIdentity | OperatorIdenti
     if node := parse_node_uri(uris[0]):
         named, identity = str(node.cluster_id), NodeIdentity(NodeId(node.node_id))
     elif operator := _OPERATOR_URI.fullmatch(uris[0]):
-        named, identity = operator[1], OperatorIdentity(operator[2])
+        named, word, name = operator.groups()
+        is_service = (word, name) == ("operator", SERVICES_OPERATOR)
+        identity = OperatorIdentity(name, "backup" if is_service else _ROLES[word])
     else:
         raise CertificateError(f"the certificate's URI {uris[0][:128]!r} names no role")
     if named != str(cluster_id):
@@ -470,10 +472,10 @@ def _now() -> dt.datetime:
     return dt.datetime.now(dt.UTC).replace(microsecond=0)
 
 
-def _validity(days: int) -> tuple[dt.datetime, dt.datetime]:
+def _validity(days: int, *, server: bool = True) -> tuple[dt.datetime, dt.datetime]:
     now, backdating = _now(), BACKDATING
     # Apple's limit includes the backdating, and may be exceeded by at most an hour.
-    if days <= APPLE_MAX_DAYS:
+    if server and days <= APPLE_MAX_DAYS:
         backdating = min(backdating, dt.timedelta(days=APPLE_MAX_DAYS - days) + CLOCK_SKEW)
     return now - backdating, now + dt.timedelta(days=days)
 

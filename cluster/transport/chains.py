@@ -39,7 +39,7 @@ def authorities_of(
 
 
 def intermediates_of(chain: Sequence[x509.Certificate]) -> list[x509.Certificate]:
-    """Return the authorities in a certificate file, without a root."""
+    """Return the intermediate CAs of a certificate chain, without its leaf and any root."""
     return [each for each in chain[1:] if _may_sign(each, 0) and not is_issued_by(each, each)]
 
 

@@ -3,8 +3,8 @@
 A host name may have several addresses, and any of them may be dead, stall after TCP has connected,
 or belong to another server. So an address counts as working only after the caller's handshake.
 
-1. Addresses that have not failed come first, with IPv6 and IPv4 in turn (RFC 8305, section 4). The
-   address that has failed most recently comes last.
+1. Addresses that have not failed come first, alternating between IPv6 and IPv4
+   (RFC 8305, section 4). The address that has failed most recently comes last.
 2. The next address is tried as soon as the previous one fails or is slow. A slow attempt continues,
    because its address may be the only one that works.
 3. The first attempt that completes its handshake wins, and the other attempts are closed.
@@ -135,9 +135,9 @@ def _in_order(host: str, port: int, addresses: Sequence[str]) -> list[Destinatio
     by_family: dict[bool, list[str]] = {}
     for each in dict.fromkeys(addresses):
         by_family.setdefault(":" in each, []).append(each)
-    in_turn = [each for pair in itertools.zip_longest(*by_family.values()) for each in pair if each]
-    in_turn.sort(key=lambda each: failed.get(each, 0))
-    return [Destination(host, port, each) for each in in_turn]
+    ordered = [each for pair in itertools.zip_longest(*by_family.values()) for each in pair if each]
+    ordered.sort(key=lambda each: failed.get(each, 0))
+    return [Destination(host, port, each) for each in ordered]
 
 
 class _Abortable(Protocol):

@@ -1,7 +1,7 @@
 """The messages on a link between nodes.
 
 A message contains one or more frames: `(u8 channel ‖ u32be length ‖ payload)…`. All frames queued
-in one turn of the event loop share a message, which saves TLS records and system calls. The
+in one round of the event loop share a message, which saves TLS records and system calls. The
 receiver closes the link if a message does not parse exactly (I9).
 """
 
@@ -10,7 +10,6 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Final
 
-from cluster.levels import LINK_4, LINK_5
 from cluster.limits import MAX_FRAME_BYTES, MIB
 from cluster.types import check
 
@@ -25,7 +24,7 @@ CHANNELS: Final = (HOST_CHANNEL, SERVICE_CHANNEL)
 
 LINK_PATH: Final = "/peer/link"
 SNAPSHOT_PATH: Final = "/peer/snapshots"
-LINK_VERSIONS: Final = {f"quorumvault-link-{version}": version for version in (LINK_5, LINK_4)}
+LINK_VERSIONS: Final = ("quorumvault-link-5",)
 """The WebSocket subprotocols that a node offers, newest first (versions.md, Links)."""
 LIFE_HEADER: Final = "Quorumvault-Life"
 WORKER_HEADER: Final = "Quorumvault-Worker"
@@ -48,7 +47,7 @@ class WireError(Exception):
 
 
 def head(channel: int, payload: bytes) -> bytes:
-    """Return the five bytes before a payload."""
+    """Return a frame's five-byte header, which has the channel and the payload's length."""
     return _HEAD.pack(channel, len(payload))
 
 

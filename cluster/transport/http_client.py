@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from typing import TYPE_CHECKING, Any, Final, cast
+from urllib.parse import quote
 
 import aiohttp
 from aiohttp.client_proto import ResponseHandler
+from yarl import URL
 
 from cluster.transport import dial
 from cluster.transport.server_name import server_name
@@ -23,6 +26,8 @@ if TYPE_CHECKING:
     from aiohttp.connector import Connection
 
 _NO_TIMEOUT: Final = aiohttp.ClientTimeout()
+_NEEDS_ESCAPE: Final = re.compile(r"[^A-Za-z0-9._~!$&'()*+,;=:@/?%-]|%(?![0-9A-Fa-f]{2})")
+"""What a path or a query must not contain (RFC 3986, 3.3 and 3.4)."""
 
 
 class _Handler(ResponseHandler):
@@ -131,6 +136,15 @@ def new_session(
     )
 
 
+def as_written(url: str) -> URL:
+    """Return a URL that keeps the escapes of its path and query, which may be signed.
+
+    Given a string, aiohttp decodes some of them, such as `%2F` in a query.
+    """
+    target = _NEEDS_ESCAPE.sub(lambda found: quote(found[0]), URL(url, encoded=True).raw_path_qs)
+    return URL(f"{URL(url).with_path('')}{target}", encoded=True)
+
+
 @contextlib.asynccontextmanager
 async def get(
     context: ssl.SSLContext,
@@ -155,7 +169,7 @@ async def get(
     async with (
         new_session(timeout=timeout, check=check, addresses=addresses) as session,
         session.get(
-            url,
+            as_written(url),
             ssl=context,
             server_hostname=server_name(shard),
             allow_redirects=False,

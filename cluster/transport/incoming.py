@@ -35,7 +35,7 @@ BUSY_BYTES: Final = 1024
 CLOSE_TIMEOUT_S: Final = 0.2
 
 UPGRADE_STEP: Final = (
-    "upgrade all nodes to 0.9.0 first, or stop all five and start the new release on their data"
+    "upgrade all nodes to 0.10.0 first, or stop all five and start the new release on their data"
 )
 _log = logging.getLogger("quorumvault.links")
 

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
-from cluster.levels import LINK_4
 from cluster.limits import SECOND
 from cluster.membership.cluster_file import extends
 from cluster.raft.worker_frames import FrameJoiner
@@ -67,7 +66,7 @@ class LinkEvents(Protocol):
 
 
 class LinkReport(Struct, frozen=True):
-    """Metrics of one peer."""
+    """The state and traffic counters of the links to one peer, for metrics."""
 
     peer: NodeId
     connected: bool
@@ -290,14 +289,15 @@ class PeerLinks:
         return bundle is not None and bundle.send(channel, payload, shard)
 
     def answered(self, peer: NodeId, round_trip_s: float) -> None:
-        """See `OutgoingLink.record_heartbeat_answer`."""
+        """Postpone the next ping to the peer, because it has answered a heartbeat."""
         if peer in self._outgoing:
             self._outgoing[peer].record_heartbeat_answer(round_trip_s)
 
     def route(self, peer: NodeId, record_id: bytes) -> int | None:
-        """Return the `shard` to pass to `send` for a record, or None if another worker has it.
+        """Return the `shard` to pass to `send` for a record.
 
-        All records that use the same link get the same result.
+        The result is None if another worker has the record. All records that use the same link get
+        the same result.
         """
         shard = shard_of(record_id, self._worker.total_shards)
         if not self._worker.has(shard):
@@ -315,13 +315,8 @@ class PeerLinks:
         bundle = self._outgoing.get(peer)
         return 1 if bundle is None else bundle.workers
 
-    def version_of(self, peer: NodeId) -> int:
-        """See `Network.version_of`. The answer holds for the frames of both channels."""
-        bundle = self._outgoing.get(peer)
-        return LINK_4 if bundle is None else min(link.version for link in bundle.links.values())
-
     async def read_clock(self, peer: NodeId) -> float | None:
-        """See `OutgoingLink.read_clock`."""
+        """Ask the peer for its Unix time in whole seconds; return None without a valid answer."""
         bundle = self._outgoing.get(peer)
         return None if bundle is None else await bundle.first.read_clock()
 
@@ -343,7 +338,7 @@ class PeerLinks:
         size: int,
         done: Callable[[bool], None],
     ) -> None:
-        """See `cluster.ports.Network`."""
+        """Copy the peer's file `name` to the local file `into`; tell `done` whether that worked."""
         address = self._addresses.get(from_node)
         if address is None:  # The peer was replaced after the caller chose it.
             asyncio.get_running_loop().call_soon(done, False)
@@ -396,24 +391,20 @@ class HostNetwork:
         self._run_callback = run_callback
 
     def send(self, to: NodeId, frame: bytes) -> bool:
-        """See `Network`."""
+        """Queue a frame of the Raft host; return False if it was dropped."""
         return self._links.send(to, HOST_CHANNEL, frame)
 
     def answered(self, peer: NodeId, rtt_ns: int) -> None:
-        """See `Network`."""
+        """Record that the peer has answered a status heartbeat, and so receives our frames."""
         self._links.answered(peer, rtt_ns / SECOND)
 
     def cut(self, peer: NodeId, reason: str) -> None:
-        """See `Network`."""
+        """Close the links with a peer that broke the protocol; it may connect again."""
         self._links.cut(peer, reason)
 
     def workers_of(self, peer: NodeId) -> int:
-        """See `Network`."""
+        """Return the number of workers that the peer last stated."""
         return self._links.workers_of(peer)
-
-    def version_of(self, peer: NodeId) -> int:
-        """See `Network`."""
-        return self._links.version_of(peer)
 
     def fetch_snapshot(
         self,
@@ -425,7 +416,7 @@ class HostNetwork:
         size: int,
         done: Callable[[bool], None],
     ) -> None:
-        """See `Network`."""
+        """Copy the peer's file `name` to the local file `into`; tell `done` whether that worked."""
 
         def finished(complete: bool) -> None:  # noqa: FBT001 - as `Network` defines `done`
             self._run_callback(lambda: done(complete))

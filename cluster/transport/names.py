@@ -19,7 +19,7 @@ import socket
 import threading
 from concurrent.futures import Future
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from cluster import threads
@@ -49,6 +49,15 @@ _log.addHandler(logging.NullHandler())  # Commands use this module too, and have
 class NameLookupError(OSError):
     """No address of a host is known. The message has the cause and the next step."""
 
+    def __init__(self, cause: str, next_step: str) -> None:
+        super().__init__(f"{cause}; {next_step}")
+        self.cause, self.next_step = cause, next_step
+
+
+class _Trouble(NamedTuple):
+    what: str
+    next_step: str = CHECK_SERVERS
+
 
 class _CacheEntry:
     """What this process knows about one host name."""
@@ -57,15 +66,15 @@ class _CacheEntry:
         self._host = host
         self._all_versions = all_versions
         self._lock = threading.Lock()
-        self._lookup: Future[str] | None = None
+        self._lookup: Future[_Trouble | None] | None = None
         self.addresses: tuple[str, ...] = ()
         self.asked_at = self.answered_at = self._warned_at = -math.inf
 
-    def refresh(self, clock: Callable[[], float]) -> Future[str]:
-        """Start a lookup, or join the running one. Its result is an error text, or ""."""
+    def refresh(self, clock: Callable[[], float]) -> Future[_Trouble | None]:
+        """Start a lookup, or join the running one. Its result is None if it succeeds."""
         with self._lock:
             if self._lookup is None or self._lookup.done():
-                lookup: Future[str] = Future()
+                lookup: Future[_Trouble | None] = Future()
                 lookup.set_running_or_notify_cancel()
                 self.asked_at = clock()
                 try:
@@ -73,36 +82,37 @@ class _CacheEntry:
                         target=self._run_lookup, args=(lookup, clock), name="lookup", daemon=True
                     ).start()
                 except RuntimeError:
-                    lookup.set_result(f"failed: {threads.REFUSED}")
-                    self._warn(lookup.result(), clock())
+                    problem = _Trouble(f"failed: {threads.CAUSE}", threads.NEXT_STEP)
+                    lookup.set_result(problem)
+                    self._warn(problem, clock())
                 self._lookup = lookup
             return self._lookup
 
-    def _run_lookup(self, lookup: Future[str], clock: Callable[[], float]) -> None:
+    def _run_lookup(self, lookup: Future[_Trouble | None], clock: Callable[[], float]) -> None:
         try:
             lookup.set_result(self._resolve(clock))
         except Exception as error:  # noqa: BLE001 - all later callers would join this lookup
-            lookup.set_result(f"failed with {type(error).__name__}")
+            lookup.set_result(_Trouble(f"failed with {type(error).__name__}"))
 
-    def _resolve(self, clock: Callable[[], float]) -> str:
+    def _resolve(self, clock: Callable[[], float]) -> _Trouble | None:
         try:
             self.addresses = _ask_system(self._host, all_versions=self._all_versions)
         except OSError as error:
             if error.errno in _NO_SUCH_NAME:
                 self.addresses = ()
-                return f"failed: {error.strerror}; check the name and its DNS record"
-            problem = f"failed: {error.strerror or error}; {CHECK_SERVERS}"
+                return _Trouble(f"failed: {error.strerror}", "check the name and its DNS record")
+            problem = _Trouble(f"failed: {error.strerror or error}")
             self._warn(problem, clock())
             return problem
         self.answered_at = now = clock()
         if now - self.asked_at > SLOW_S:
-            self._warn(f"took {now - self.asked_at:.1f} s; {CHECK_SERVERS}", now)
-        return ""
+            self._warn(_Trouble(f"took {now - self.asked_at:.1f} s"), now)
+        return None
 
-    def _warn(self, problem: str, now: float) -> None:
+    def _warn(self, problem: _Trouble, now: float) -> None:
         if now - self._warned_at >= WARN_EVERY_S:
             self._warned_at = now
-            _log.warning("the DNS lookup of %s %s", self._host, problem)
+            _log.warning("the DNS lookup of %s %s; %s", self._host, *problem)
 
 
 def _ask_system(host: str, *, all_versions: bool) -> tuple[str, ...]:
@@ -182,13 +192,12 @@ async def look_up(host: str, limit_s: float = LOOKUP_S, *, fresh: bool = False) 
         if addresses := name.addresses:
             return addresses
     await _wait_for(lookup, deadline - clock())
-    silence = f"got no answer within {limit_s:g} s; {CHECK_SERVERS}"
+    silence = _Trouble(f"got no answer within {limit_s:g} s")
     problem = lookup.result() if lookup.done() else silence
     if (addresses := name.addresses) and not (fresh and problem):
         return addresses
-    raise NameLookupError(
-        f"the DNS lookup of {host} {problem or 'found no address; check its DNS record'}"
-    )
+    what, step = problem or _Trouble("found no address", "check its DNS record")
+    raise NameLookupError(f"the DNS lookup of {host} {what}", step)
 
 
 async def look_up_all(host: str, limit_s: float) -> tuple[str, ...]:
@@ -202,7 +211,7 @@ async def look_up_all(host: str, limit_s: float) -> tuple[str, ...]:
     return name.addresses or usable
 
 
-async def _wait_for(lookup: Future[str], seconds: float) -> None:
+async def _wait_for(lookup: Future[_Trouble | None], seconds: float) -> None:
     if seconds > 0:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):

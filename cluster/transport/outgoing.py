@@ -27,7 +27,6 @@ from typing import TYPE_CHECKING, Final, NoReturn
 import aiohttp
 
 from cluster.duties import Duty
-from cluster.levels import LINK_4
 from cluster.limits import MAX_FRAME_BYTES
 from cluster.transport import http_client, names
 from cluster.transport.certificates import CertificateError
@@ -144,16 +143,14 @@ class OutgoingLink:
         self._connection: asyncio.Task[str] | None = None
         self._cut_reason = ""
         self.duty = Duty("peer-links", self._connect_once, limit_s=math.inf, subject=f"node {peer}")
-        """One turn of this duty lasts as long as one connection, so it has no time limit. A link
-        that hangs is reported as down."""
+        """One iteration of this duty lasts as long as one connection, so it has no time limit. A
+        link that hangs is reported as down."""
         self.last_reason = ""
         """Why the link is down. The text is empty while the link is up, and during its first
         attempt."""
         self.drops = 0
         self.failures = 0
         """The number of lost connections and failed attempts."""
-        self.version = LINK_4
-        """The link version of the present connection, or the oldest one while the link is down."""
         self.connects = 0
         self.frames = 0
         self.bytes = 0
@@ -283,7 +280,6 @@ class OutgoingLink:
         self._queued_bytes = 0
         self._wake_sender.clear()
         self._ping_due = False
-        self.version = LINK_4
         if self._liveness_timer is not None:
             self._liveness_timer.cancel()
         if self._connected:
@@ -385,7 +381,7 @@ class OutgoingLink:
             raise LinkLostError("this link is closing")
         tls = websocket.get_extra_info("ssl_object")
         self._verify(None if tls is None else tls.getpeercert(binary_form=True))
-        if websocket.protocol is None or websocket.protocol not in LINK_VERSIONS:
+        if websocket.protocol not in LINK_VERSIONS:
             raise LinkLostError(f"the peer speaks none of {', '.join(LINK_VERSIONS)}")
         try:
             self._on_worker(self, self._authorizer.counterpart(self._peer_greeting))
@@ -396,7 +392,6 @@ class OutgoingLink:
         connection.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         self._last_heard_at = asyncio.get_running_loop().time()
         self._schedule_liveness_check(self._last_heard_at + PING_EVERY_S)
-        self.version = LINK_VERSIONS[websocket.protocol]
         self.connects += 1
         self._connected = True
         if self.last_reason:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class Relation(StrEnum):
-    """How a node's state relates to a backup."""
+    """How a node's state relates to a backup: it continues it, is behind it, or contradicts it."""
 
     CONTINUES = "continues"
     BEHIND = "behind"
@@ -39,7 +39,11 @@ class Relation(StrEnum):
 
 
 def totals_contradict(one: ShardFile, other: ShardFile) -> bool:
-    """Whether two states of a shard in one epoch cannot both be true. No record is ever removed."""
+    """Whether the totals of two states of a shard show that they come from different histories.
+
+    Both must be of one epoch. Equal log indices need equal hashes, and the later state cannot have
+    fewer records, because no record is ever removed.
+    """
     if one.index == other.index:
         return one.state_hash != other.state_hash
     return (one.index - other.index) * (one.records - other.records) < 0
@@ -50,8 +54,8 @@ def compare_shard(
 ) -> Relation:
     """Compare a stored shard with its file in a backup of the same epoch.
 
-    `head` is the beginning of that file. The result is UNKNOWN if the totals do not decide, and
-    `head` is empty or damaged.
+    `head` is the beginning of that file, whose records serve as a sample. The result is UNKNOWN if
+    index, count and hash do not decide, and `head` is empty or damaged.
     """
     shard = ShardId(file.shard)
     with store.reading() as view:

@@ -59,7 +59,10 @@ class BackupFormatError(BackupDamagedError):
 
 
 class Summary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, tag_field="kind"):
-    """The unencrypted fields that every document has; `time` comes from the node's clock."""
+    """The unencrypted fields that both `backup.json` and a list of ended registrations have.
+
+    `time` comes from the clock of the node that wrote the document.
+    """
 
     id: DocumentId
     cluster_id: UUID
@@ -69,17 +72,25 @@ class Summary(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, tag
 
     @property
     def is_postdated(self) -> bool:
-        """Whether the id is later than the node's time, as if the command's clock was ahead."""
+        """Whether the time in the document's id is later than `time` by more than CLOCK_SKEW.
+
+        The id comes from the clock of the command that requested the document, and `time` from the
+        node's clock.
+        """
         return time_of(self.id) > self.time + CLOCK_SKEW.total_seconds()
 
     @property
     def not_before(self) -> float:
-        """The time in the id, or the node's if that is postdated. No node can make it later."""
+        """The earliest time at which the document can have been made.
+
+        That is the time in its id, or the node's `time` if the id is postdated. So a node with a
+        wrong clock cannot make it later.
+        """
         return self.time if self.is_postdated else time_of(self.id)
 
     @property
     def earlier_time(self) -> int:
-        """The earlier of the two dates, so that one fast clock cannot make it later."""
+        """The earlier of the time in the id and the node's `time`, in case one clock is ahead."""
         return min(self.time, int(time_of(self.id)))
 
 
@@ -111,7 +122,7 @@ class Document(Generic[S]):
     """The stored bytes."""
     sealed: bytes = field(repr=False)
     sha256: str
-    """Of the stored bytes, in hex."""
+    """The SHA-256 hash of the stored bytes, in hexadecimal."""
     certificate: x509.Certificate
     intermediates: tuple[bytes, ...] = field(default=(), repr=False)
     """The intermediate certificates of an external authority, in DER."""
@@ -140,7 +151,10 @@ class Document(Generic[S]):
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """A node's keys for writing documents: the sealing key K_backup and its TLS key pair."""
+    """The keys with which a node seals and signs `backup.json` and the lists of endings.
+
+    It seals with K_backup, which all nodes share, and signs with the key of its TLS certificate.
+    """
 
     key: bytes = field(repr=False)
     cert_pem: bytes
@@ -224,5 +238,5 @@ def time_of(document_id: str) -> float:
 
 
 def node_of(document_id: str) -> int:
-    """The node in an id."""
+    """Return the id of the node from which the document with this id was requested."""
     return int(document_id.partition("-n")[2])

@@ -24,13 +24,17 @@ if TYPE_CHECKING:
 
 MAX_FILE_BYTES: Final = sealed_length(MAX_SNAPSHOT_BYTES)
 HEAD_BYTES: Final = SEGMENT_BYTES + 1
-"""The shortest beginning of a longer file that can be decrypted. It has some 1,500 records."""
+"""The shortest prefix of a longer file that can be decrypted on its own. It holds about 1,500
+records."""
 
 Hex32 = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 
 
 class ShardFile(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One shard in `backup.json`; `size` and `sha256` are those of the sealed file."""
+    """The description of one shard's file in `backup.json`.
+
+    `size` and `sha256` are those of the sealed file.
+    """
 
     shard: Number
     index: Number
@@ -114,7 +118,10 @@ def open_shard(key: bytes, backup_id: str, file: ShardFile, pieces: Iterable[byt
 def open_head(
     key: bytes, backup_id: str, file: ShardFile, head: bytes
 ) -> list[tuple[bytes, bytes]]:
-    """The pairs in the first HEAD_BYTES of a sealed file; raises BackupDamagedError."""
+    """Decrypt the first HEAD_BYTES of a shard's file, and return its (record id, value) pairs.
+
+    Raises BackupDamagedError.
+    """
     opener = Opener(key, _associated(backup_id, file.shard))
     try:
         return list(_whole_pairs(opener.feed(head) or opener.finish()))

@@ -71,6 +71,10 @@ inhibit_rules:
   - source_matchers: ['alertname =~ "HSMDown|FilesGone|DiskFull|DiskSlow|StateHashMismatch"']
     target_matchers: ['alertname =~ "NodeNotReady|HSMErrors|DiskFillsSoon"']
     equal: [vault, dc, node]
+  # A node that cannot run measures everything as slow.
+  - source_matchers: ['alertname = "CpuShort"']
+    target_matchers: ['alertname =~ "DiskSlow|EventLoopSlow|SlowRequests|ProbeFailing"']
+    equal: [vault, dc, node]
   # These are effects of an overload.
   - source_matchers: ['alertname = "Overloaded"']
     target_matchers: ['alertname =~ "ProbeFailing|SlowRequests|EventLoopSlow|ListenerFull"']

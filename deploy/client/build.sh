@@ -3,7 +3,7 @@
 #   source      the source package
 #   wheel       a wheel for this machine
 #   manylinux   a wheel for every Linux on this processor that has glibc 2.28 or newer
-#   windows     a wheel for Windows on x86-64. It needs MinGW
+#   windows     a wheel for the tests in Wine, from an older Rust. It needs MinGW
 # Each wheel is built from the source package, with the maturin on the PATH.
 set -eu
 what=${1:-}
@@ -46,6 +46,7 @@ windows)
     # Neither conda-forge nor Debian has a recent standard library for MinGW, so cargo compiles it.
     # That takes conda-forge's compiler, which is older than the engines ask for.
     rust=$("$top/clients/tools.sh" rust-src)
+    echo "This build uses $("$rust/bin/rustc" --version), which is only for tests." >&2
     export PATH="$rust/bin:$PATH" RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_STD=std
     build --target x86_64-pc-windows-gnu --ignore-rust-version
     ;;

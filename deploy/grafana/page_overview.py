@@ -201,6 +201,26 @@ def page() -> dict[str, Any]:
             ],
             [
                 Panel(
+                    "Deletions, replacements and undos",
+                    "Without moves and the accounts of the probe and the load tools. MassDeletion pages if there are far more than usual.",
+                    (
+                        (
+                            rate("quorumvault_tenant_key_changes_total", "tenant, change"),
+                            "{{tenant}}: {{change}}",
+                        ),
+                    ),
+                    unit="ops",
+                    width=12,
+                ),
+                Panel(
+                    "Hidden keys",
+                    "Deleted keys that an undo can still bring back. Each is purged after a week.",
+                    (("sum(max by (shard) (quorumvault_hidden_keys))", "keys"),),
+                    width=12,
+                ),
+            ],
+            [
+                Panel(
                     "Age of the newest backup",
                     "BackupOld opens a ticket above three hours. Decades mean that there is none.",
                     (("time() - quantile(0.5, quorumvault_backup_timestamp_seconds)", "age"),),

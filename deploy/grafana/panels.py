@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 SCHEMA_VERSION: Final = 39
-"""The schema of Grafana 11."""
+"""The schema of Grafana 11. Later versions convert it when they load a dashboard."""
 SOURCE: Final = {"type": "prometheus", "uid": "${datasource}"}
 GREEN, ORANGE, RED = "green", "orange", "red"
 

@@ -89,5 +89,5 @@ LABEL org.opencontainers.image.title="Quorumvault" \
       quorumvault.site="1" \
       quorumvault.build-network="default" \
       org.opencontainers.image.licenses="Apache-2.0" \
-      org.opencontainers.image.version="0.10.0" \
+      org.opencontainers.image.version="0.11.0" \
       org.opencontainers.image.revision="$COMMIT"

@@ -26,6 +26,7 @@ WITHOUT_TEXT: Final = {
     "heed": TEXTS / "heed.txt",
     "heed-traits": TEXTS / "heed.txt",
     "heed-types": TEXTS / "heed.txt",
+    "jni-sys": TEXTS / "jni-sys.txt",
     "lmdb-master-sys": ROOT / "LICENSE",
     "raft-proto": ROOT / "LICENSE",
 }
@@ -105,6 +106,12 @@ def unicode_data() -> Package:
     """The source of our own tables of characters, for passwords and digits."""
     source = "https://www.unicode.org/ucd/"
     return Package("Unicode Character Database", "", "Unicode-3.0", source, (_unicode(),))
+
+
+def common_passwords() -> Package:
+    """The source of most of the passwords that the SDKs refuse."""
+    text = (TEXTS / "pwdb-public.txt").read_text("utf-8")
+    return Package("Pwdb-Public", "", "MIT", "https://github.com/ignis-sec/Pwdb-Public", (text,))
 
 
 def _unicode() -> str:

@@ -46,4 +46,5 @@ INTRODUCTION: Final = (
 def text_of(path: str) -> str:
     """What a file of `BUILDS` must contain; raises UnknownLicenceError."""
     linked = [each for build in BUILDS[path] for each in crates.compiled_into(*build)]
-    return render(INTRODUCTION, [*linked, crates.standard_library(), crates.unicode_data()])
+    data = [crates.unicode_data(), crates.common_passwords()]
+    return render(INTRODUCTION, [*linked, crates.standard_library(), *data])

@@ -16,7 +16,6 @@ UNDECLARED: Final = {
     "aiosignal": "Apache-2.0",
     "markdown-it-py": "MIT",
     "mdurl": "MIT",
-    "s3fs": "BSD-3-Clause",
     "segno": "BSD-3-Clause",
     "shellingham": "ISC",
     "webencodings": "BSD-3-Clause",

@@ -43,7 +43,13 @@ groups:
               quorumvault_probe_success == 1 and on (instance) changes(quorumvault_probe_timestamp_seconds[150s]) > 0))
             - sum by (vault, dc) (up{job="quorumvault"}) > 0)
           or 0 * quorumvault:nodes:count or on () vector(0)
-      # The links that are slow, or that are down although both of their nodes answer Prometheus.
+      # The limits are those of node/monitoring/alarms.py.
+      - record: instance:quorumvault_cpu_short:median5m
+        expr: |-
+          quantile_over_time(0.5, quorumvault_cpu_wait_ratio[5m]) > 0.5
+          and quantile_over_time(0.5, quorumvault_loop_late_max_seconds[5m]) > 0.25
+      # The links that are down although both of their nodes answer Prometheus, or slow although both
+      # have enough CPU time.
       - record: link:quorumvault_link_faults:info
         expr: |-
           (
@@ -51,6 +57,8 @@ groups:
             and on (vault, peer) label_replace(quorumvault_stepping, "peer", "$1", "node", "(.+)")
           )
           or label_replace(quorumvault_peer_rtt_seconds > 0.4, "fault", "slow", "", "")
+            unless on (vault, node) instance:quorumvault_cpu_short:median5m
+            unless on (vault, peer) label_replace(instance:quorumvault_cpu_short:median5m, "peer", "$1", "node", "(.+)")
       # If three links to or from one node have a fault, the cause is at that node.
       - record: node:quorumvault_link_faults:count
         expr: |-
@@ -728,6 +736,24 @@ groups:
           condition: >-
             A node's listener is at its limit, and closes or refuses over six connections a minute.
           runbook_url: "{{ $externalURL }}/user/runbooks/ListenerFull.md"
+      # It begins before the alerts that it inhibits, and outlasts their windows.
+      - alert: CpuShort
+        expr: |-
+          instance:quorumvault_cpu_short:median5m
+          or max_over_time(instance:quorumvault_cpu_short:median5m[5m])
+            and on (instance) ALERTS{alertname="CpuShort",alertstate="firing"}
+        for: 1m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Node {{ $labels.node }} ({{ $labels.dc }}) is short of CPU time"
+          description: >-
+            Node {{ $labels.node }} ({{ $labels.dc }}) waits for a core over half of the time, so its
+            links and its disk seem slow too. Check its CPU limit, and other programs on its machine.
+          condition: >-
+            For most of five minutes, a node has waited for a core over half of the time, and its
+            event loop has been over a quarter of a second late.
+          runbook_url: "{{ $externalURL }}/user/runbooks/CpuShort.md"
       - alert: EventLoopSlow
         # The histogram is the sum of all workers, in which one slow worker has too few ticks.
         expr: |-
@@ -748,7 +774,7 @@ groups:
           summary: "The event loop of node {{ $labels.node }} ({{ $labels.dc }}) is late"
           description: >-
             For ten minutes, a worker of node {{ $labels.node }} ({{ $labels.dc }}) has often
-            been over a quarter of a second late. It has too little CPU.
+            been over a quarter of a second late.
           condition: >-
             A node's event loop is often over a quarter of a second late.
           runbook_url: "{{ $externalURL }}/user/runbooks/EventLoopSlow.md"
@@ -1081,6 +1107,39 @@ groups:
 
   - name: quorumvault-long-windows
     rules:
+      - record: tenant:quorumvault_recent_removals:sum
+        expr: sum by (vault, tenant, window) (quorumvault_tenant_recent_removals)
+      - record: quorumvault:keys:median
+        expr: quantile by (vault) (0.5, sum by (vault, instance) (quorumvault_records{state="active"}))
+      # The limits are those of node/monitoring/removals.py. The last clause excuses a daily job that
+      # erases closed accounts, unless it grows fast, takes a large share of the keys, or was undone.
+      - record: tenant:quorumvault_recent_removals:unusual
+        expr: |-
+          (
+            tenant:quorumvault_recent_removals:sum > 30 + 10 * sum by (vault, tenant, window) (quorumvault_tenant_recent_logins)
+            or tenant:quorumvault_recent_removals:sum{window="20m"} > on (vault) group_left 30 + quorumvault:keys:median / 5000
+            or tenant:quorumvault_recent_removals:sum{window="3h"} > on (vault) group_left 30 + quorumvault:keys:median / 500
+          ) unless (
+            tenant:quorumvault_recent_removals:sum < 2 * max_over_time(tenant:quorumvault_recent_removals:sum[2h] offset 23h)
+            and tenant:quorumvault_recent_removals:sum < on (vault) group_left quorumvault:keys:median / 500
+            unless on (vault, tenant) sum by (vault, tenant) (increase(quorumvault_tenant_key_changes_total{change="undone"}[1d])) > 30)
+      # An accident may be over in seconds, so the page stays for three hours.
+      - alert: MassDeletion
+        expr: |-
+          max by (vault, tenant) (
+            max_over_time(tenant:quorumvault_recent_removals:unusual{window="20m"}[160m])
+            or max_over_time(tenant:quorumvault_recent_removals:unusual[20m]))
+        labels:
+          severity: page
+        annotations:
+          summary: "Many keys of the tenant {{ $labels.tenant }} were deleted or replaced"
+          description: >-
+            Far more keys of {{ $labels.tenant }} than usual were deleted or replaced. Stop the
+            program that does it. The tenant can undo a deletion for a week, unless it was final.
+          condition: >-
+            In 20 minutes or three hours, over 30 more keys of a tenant were deleted or replaced than
+            its logins or the size of the vault explain.
+          runbook_url: "{{ $externalURL }}/user/runbooks/MassDeletion.md"
       # The next try may come at any time, as group_interval says, so a failure counts until a delivery.
       # Alertmanager adds receiver_name only with --enable-feature=receiver-name-in-metrics. Without it,
       # a delivery may have been another receiver's.

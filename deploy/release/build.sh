@@ -16,6 +16,9 @@ if [ "$key" != --reproduce ]; then
     result=dist/release
     command -v ssh-keygen >/dev/null || fail "ssh-keygen is missing: install openssh-client"
     ssh-keygen -l -f "$key" &>/dev/null || fail "'$key' is not an SSH key: run 'make release KEY=FILE'"
+    # This refuses an older compiler before anything is built. Only tests allow one.
+    export QUORUMVAULT_OLDER_RUST=${QUORUMVAULT_OLDER_RUST:-no}
+    wasm_rust=$(clients/tools.sh rust)
 fi
 changes=$(git status --porcelain --untracked-files=no)
 [ -z "$changes" ] || fail "a release is built from a commit: commit or undo your changes first"
@@ -77,6 +80,7 @@ mv "$out" $result
 [ "$key" = --reproduce ] || ln -sf "release/$package" dist/quorumvault.deb
 say "built $result with $(rustc --version), $(cc --version | sed -n 1p) and $("$clone/.venv/bin/python" --version)"
 if [ "$key" != --reproduce ]; then
+    say "The WebAssembly file was compiled with $("$wasm_rust/bin/rustc" --version)."
     echo "$gate" >dist/release-gate.txt
     say "$audit"
     say "${gate##*$'\n'} dist/release-gate.txt records this."

@@ -13,7 +13,7 @@ SEATS: Final = (1, 2, 3, 4, 5)
 
 
 class StackError(Exception):
-    """The command ends with this exit code; the message names the cause and the next step."""
+    """An error that ends the command with `code`. It names the cause and the next step."""
 
     def __init__(self, message: str, code: int = 1) -> None:
         super().__init__(message)

@@ -28,7 +28,10 @@ COMMANDS: Final[dict[str, Callable[[Stack, Sequence[str]], None]]] = {
     "restore": recovery.restore,
     "rotate-authority": tasks.rotate_authority,
     "signing-keys": tasks.add_signing_keys,
-    **{step: partial(tasks.operate, step) for step in ("finalize", "backup", "backups", "renew")},
+    "finalize": tasks.finalize,
+    "grant": tasks.grant,
+    "withdraw": tasks.withdraw,
+    **{step: partial(tasks.operate, step) for step in ("backup", "backups", "renew")},
 }
 
 

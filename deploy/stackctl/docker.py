@@ -26,7 +26,10 @@ def run(
     capture: bool = True,
     given: bytes = b"",
 ) -> subprocess.CompletedProcess[str]:
-    """Run a program to its end. It inherits the stack's lock, in case it outlives this process."""
+    """Run a program, and wait for it to exit.
+
+    It inherits the stack's lock, so the lock stays held if the program outlives this process.
+    """
     return subprocess.run(
         argv,
         check=False,
@@ -45,7 +48,7 @@ def tail(done: subprocess.CompletedProcess[str]) -> str:
 
 
 def must(done: subprocess.CompletedProcess[str], failure: str = "") -> str:
-    """The standard output of a program that has to succeed."""
+    """Return a finished program's standard output, or raise StackError if it has failed."""
     if done.returncode != 0:
         message = f"{tail(done)}\n{failure}".strip()
         raise StackError(message, 1 if failure else done.returncode)
@@ -69,7 +72,7 @@ def remove_containers(names: Sequence[str]) -> None:
 
 
 def need_docker() -> None:
-    """Refuse to go on without a daemon."""
+    """Refuse to go on unless Docker is installed and its daemon answers."""
     if shutil.which("docker") is None:
         raise StackError(
             "Docker is not installed: on Debian, apt-get install docker.io docker-compose"
@@ -95,7 +98,7 @@ def compose_program() -> list[str]:
 
 
 def image_id(name: str) -> str:
-    """Empty if there is no such image."""
+    """Return the id of the image with this name, or an empty string if there is none."""
     return run("docker", "image", "inspect", "--format", "{{.Id}}", name).stdout.strip()
 
 
@@ -107,9 +110,10 @@ def listed(kind: str, project: str, *options: str) -> list[str]:
 
 @dataclass(frozen=True)
 class Container:
-    """What `docker inspect` says.
+    """A container, as `docker inspect` describes it.
 
-    `address` is the one on the mesh, and `definition` is Compose's digest of the service.
+    `address` is its address on the *mesh*, which is the network between the nodes. `definition` is
+    Compose's hash of the service's configuration.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""The settings as Compose's variables, and the file `.env` that keeps them.
+"""Converts between the stack's settings and Compose's variables, and keeps them in `.env`.
 
 Plain Compose must make the same containers as `make up`, or it would replace all of them. So every
 setting that differs from the default of the compose file is written to `.env`, and an edit of that
@@ -22,13 +22,15 @@ _ASSIGNMENT: Final = re.compile(
     r"""\s*(?:export\s+)?(\w+)\s*=\s*(?:'(.*?)'|"(.*?)"|(.*?))(?:\s+#.*)?\s*"""
 )
 _DOUBTFUL: Final = re.compile(r"\s*(?:export\s+)?((?:QUORUMVAULT|COMPOSE)_\w+)\s*(:|=[^'#]*\$)")
-"""The settings that the versions of Compose read in different ways, or expand."""
+"""Matches the lines of `.env` that versions of Compose read in different ways, or in which Compose
+expands a variable."""
 _UNCHANGED: Final = (*PERMANENT, "ports", "image", "monitoring_image", "backup_keep")
-"""The settings whose value is that of the variable QUORUMVAULT_NAME."""
+"""The settings that go to Compose without conversion, each as QUORUMVAULT_ followed by its name in
+capitals."""
 
 
 def to_variables(wanted: Settings) -> dict[str, str]:
-    """Compose's variables for these settings; one that has its default is empty."""
+    """Return Compose's variables for these settings. A default value becomes an empty string."""
     changed = dict(vars(wanted).items() - vars(Settings()).items())
     profiles = (each for each in ("monitoring", "grafana") if getattr(wanted, each) == "yes")
     return {
@@ -42,7 +44,10 @@ def to_variables(wanted: Settings) -> dict[str, str]:
 
 
 def storage_variables(storage: str) -> dict[str, str]:
-    """A URL is given to the backup service; a folder of the host is mounted."""
+    """Return Compose's variables for the storage of the vault's backups.
+
+    A URL is passed to the backup service, and a folder of the host is mounted as a volume.
+    """
     return {
         "QUORUMVAULT_BACKUP_URL": storage if "://" in storage else "",
         "QUORUMVAULT_BACKUP_VOLUME": storage if storage.startswith("/") else "",
@@ -50,7 +55,7 @@ def storage_variables(storage: str) -> dict[str, str]:
 
 
 def to_settings(variables: Mapping[str, str]) -> dict[str, str]:
-    """The reverse of `to_variables`, by the names that `make up` takes."""
+    """Convert Compose's variables back to settings, under the names that `make up` takes."""
     found = {
         VARIABLES[key].name: variables.get(f"QUORUMVAULT_{key.upper()}", "")
         for key in (*_UNCHANGED, "wan", "backup_url")

@@ -1,7 +1,7 @@
 """The stack's files on the host: the settings of `make`, and a copy of the clients' files.
 
-They are outside the clone, where neither `git clean` nor a new clone reaches them. `deploy/run` is
-a link to them.
+They are outside the Git clone, where neither `git clean` nor a new clone reaches them.
+`deploy/run` is a link to them.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ Files = dict[str, bytes]
 
 @dataclass
 class State:
-    """What one command leaves for the next.
+    """The state of the stack that is saved between commands.
 
     Attributes:
         clone: the `deploy` folder that manages the stack.
-        images: by service, the image of `make roll IMAGE=`.
+        images: the image that `make roll IMAGE=` has chosen for each service.
         replacing: the seat of an unfinished `make replace`, or 0.
         replaced_id: the id of that seat's old node.
 
@@ -47,14 +47,18 @@ class State:
     replaced_id: int = 0
 
     def save(self, folder: Path) -> None:
-        """Write the state file. It omits defaults, so a new setting does not bar the way back."""
+        """Write the state file.
+
+        Settings with their default values are left out, so that an older release can still read the
+        file after a newer one has added a setting.
+        """
         changed = dict(sorted(vars(self.settings).items() - vars(Settings()).items()))
         state = asdict(self) | {"settings": changed}
         write(folder / STATE_FILE, json.dumps(state, indent=2).encode())
 
 
 def load_state(folder: Path, containers: Mapping[str, Container]) -> State:
-    """The saved state, or what the containers and files of a stack without one show."""
+    """Load the state file. If there is none, infer the state from containers and files."""
     path = folder / STATE_FILE
     if not path.exists():
         clones = (each.clone for each in containers.values())
@@ -71,7 +75,11 @@ def load_state(folder: Path, containers: Mapping[str, Container]) -> State:
 
 
 def _infer_settings(folder: Path, containers: Mapping[str, Container]) -> Settings:
-    """Plain Compose leaves the settings in its containers. Release 0.1.0 also had a file each."""
+    """Work out the settings of a stack that has no state file.
+
+    They come from the containers that plain Compose has created, and from the files in which
+    release 0.1.0 kept one setting each.
+    """
     found = {
         name.upper().replace("-", "_"): (folder / name).read_text()
         for name in ("wan", "overrides", "backup-url", "backup-keep")
@@ -95,7 +103,7 @@ def _infer_settings(folder: Path, containers: Mapping[str, Container]) -> Settin
 
 
 def default_folder(project: str, environment: Mapping[str, str]) -> Path:
-    """The place for state in the XDG Base Directory Specification."""
+    """Return the stack's default folder, below the user's XDG state directory."""
     base = Path(environment.get("XDG_STATE_HOME", ""))
     return (base if base.is_absolute() else Path.home() / ".local/state") / "quorumvault" / project
 
@@ -106,7 +114,10 @@ def is_ours(folder: Path) -> bool:
 
 
 def locate(link: Path, default: Path, used: str, environment: Mapping[str, str]) -> Path:
-    """The stack's folder; `used` is the one that its containers name, if there are any."""
+    """Return the stack's folder on the host.
+
+    `used` is the folder that the stack's existing containers name, or empty if there are none.
+    """
     known = [Path(each) for each in (used, link) if each and is_ours(Path(each))]
     if given := RUN.read(environment):
         if used and known and not is_ours(Path(given)):
@@ -120,7 +131,10 @@ def locate(link: Path, default: Path, used: str, environment: Mapping[str, str])
 
 
 def move_out(source: Path, target: Path) -> None:
-    """Move a folder out of a clone, and leave a link for the containers that name the old path."""
+    """Move the stack's folder out of a Git clone.
+
+    A symbolic link stays behind for the containers that still name the old path.
+    """
     files = read_tree(source)
     for name, content in read_tree(target / "secrets").items():
         if files.get(f"secrets/{name}", content) != content:
@@ -137,7 +151,10 @@ def move_out(source: Path, target: Path) -> None:
 
 
 def put_client_files(folder: Path, files: Files) -> None:
-    """Write the files that have changed. Those of another vault are first moved aside."""
+    """Write those of the clients' files that have changed.
+
+    If the folder has the files of another vault, they are first moved to a subfolder.
+    """
     key, names = folder / TENANT_KEY, files.keys() - {"mesh.json"}
     if key.exists() and key.read_bytes() != files[TENANT_KEY]:
         former = Path(tempfile.mkdtemp(prefix="former-vault-", dir=folder))
@@ -176,7 +193,10 @@ def read_tree(folder: Path) -> Files:
 
 
 def write_tree(folder: Path, files: Files) -> None:
-    """Give a folder this content in place, because a container may have it mounted."""
+    """Make a folder contain exactly these files.
+
+    The folder itself is not replaced, because a container may have it mounted.
+    """
     old = read_tree(folder)
     for name, content in files.items() - old.items():
         write(folder / name, content, 0o644)

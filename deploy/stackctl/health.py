@@ -28,7 +28,7 @@ class Problem:
     """Why a node does not serve."""
 
     why: str
-    """For people; no decision reads it."""
+    """The reason in words. It is only shown to the user, and no decision depends on it."""
     is_drained: bool = False
     """An operator has drained the node, and it still takes part in a quorum."""
 
@@ -95,7 +95,7 @@ def _get(port: int, path: str) -> tuple[http.client.HTTPResponse, bytes]:
 
 
 def why_not_ready(port: int, path: str) -> str:
-    """The failed checks at a published port; empty if it is ready."""
+    """Describe the checks that fail at a published port; empty if the service is ready."""
     try:
         answer, body = _get(port, path)
     except (OSError, http.client.HTTPException) as error:
@@ -115,7 +115,7 @@ def _failed_checks(answer: http.client.HTTPResponse, body: bytes) -> str:
 
 
 def unready(stack: Stack) -> Problems:
-    """What Docker and the nodes' own checks say."""
+    """Return the nodes that are not ready, according to Docker and to their own checks."""
     stack.refresh()
     return {seat: problem for seat in SEATS if (problem := _problem_of(stack, seat))}
 
@@ -135,7 +135,10 @@ def _problem_of(stack: Stack, seat: int) -> Problem | None:
 
 
 def memory_kills(stack: Stack) -> dict[int, str]:
-    """The nodes that were killed for their memory. After a restart only Docker's events tell."""
+    """Return a message for each seat whose node was killed because it ran out of memory.
+
+    Once a container has restarted, only Docker's events show such a kill.
+    """
     span = ("--since=24h", f"--until={time.time()}")
     recent = run(
         "docker", "events", *span, "--filter=event=oom", "--format={{.Actor.Attributes.name}}"
@@ -160,7 +163,10 @@ def has_lost_files(port: int) -> bool:
 
 
 def refuse_to_lose_data(stack: Stack, seats: Collection[int]) -> None:
-    """A node whose files were deleted has the last copy of them until it stops."""
+    """Refuse to stop a node whose files were deleted while it was running.
+
+    Its process still has the files open, and so holds the last copy of them.
+    """
     for seat in seats:
         if has_lost_files(stack.state.settings.node_ports(seat)[-1]):
             raise StackError(
@@ -179,10 +185,11 @@ def _tenants_differ(stack: Stack) -> bool:
 
 
 def _unserved(stack: Stack) -> Problems:
-    """What a client sees that registers, guesses and deletes through each published port.
+    """Run the client probe against each published port, and return the seats that fail.
 
-    A registration needs three nodes that agree on the account. While their tenants differ, a node
-    only has to answer the first step, or a change could be neither completed nor taken back.
+    The probe registers a key, guesses and deletes. A registration needs three nodes that agree on
+    the account. So while the nodes' tenant settings differ, a node only has to answer the probe's
+    first request. Otherwise a change of those settings could be neither completed nor taken back.
     """
     done = stack.client("probe", "--output=json")
     if not done.stdout:
@@ -199,9 +206,10 @@ def _unserved(stack: Stack) -> Problems:
 def wait(
     stack: Stack, enough: Callable[[Problems], bool], failure: str, *, probe: bool = True
 ) -> Problems:
-    """Wait until readiness and the client probe satisfy `enough`; returns what still fails.
+    """Wait until `enough` accepts the nodes' problems, and return the remaining ones.
 
-    It gives up at once if only a node that does not run, or has crashed meanwhile, could help.
+    The problems come from the readiness checks and the client probe. It raises StackError at once
+    if `enough` needs a node that is not running, or that has crashed during the wait.
     """
     deadline = time.monotonic() + int(stack.settings.ready_s)
     before = stack.containers

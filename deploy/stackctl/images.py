@@ -19,7 +19,7 @@ HIGHEST_LEVEL: Final = "from cluster.levels import HIGHEST_LEVEL; print(HIGHEST_
 
 
 def provide(wanted: Settings) -> None:
-    """Bring the images of the settings up to date."""
+    """Build or pull the images that the settings name."""
     if wanted.prebuilt != "none":
         docker("tag", pull(wanted.prebuilt), wanted.image)
         if wanted.monitors:
@@ -57,7 +57,10 @@ def highest_level(name: str) -> int:
 
 
 def running_level(container: str) -> int:
-    """The highest level that a running container knows. A build may have deleted its image."""
+    """Return the highest vault level that a running container supports.
+
+    It asks the container itself, because a later build may have deleted its image.
+    """
     return int(docker("exec", container, "python", "-Pc", HIGHEST_LEVEL))
 
 

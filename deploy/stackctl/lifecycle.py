@@ -30,7 +30,11 @@ if TYPE_CHECKING:
 
 
 def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None:
-    """Start those of the seats that are down; restart the outdated ones, or with `force` all."""
+    """Bring the nodes of these seats to the wanted state.
+
+    It starts those that are down, and restarts those that are outdated. With `force`, it restarts
+    all that are running.
+    """
     rollout = Rollout(stack)
     for seat in SEATS:
         if stack.status(f"node-{seat}") == "paused":
@@ -66,7 +70,10 @@ def converge(stack: Stack, seats: Sequence[int], *, force: bool = False) -> None
 
 
 def _start_watchers(stack: Stack) -> None:
-    """A vault that fails its check needs monitoring and backups most. What runs stays as it is."""
+    """Start the monitoring and backup services after a failure, unless they already run.
+
+    A vault that fails its check needs them most.
+    """
     wanted = (*stack.settings.monitors, "probe", "backup")
     if stack.cluster and (down := [each for each in wanted if stack.status(each) != "running"]):
         say(f"  starting {', '.join(down)} despite the error below")
@@ -115,7 +122,10 @@ def _remembered(stack: Stack) -> list[str]:
 
 
 def begin(stack: Stack) -> None:
-    """The checks of a command that needs a vault with no unfinished repair."""
+    """Load the settings, and refuse to go on without a vault or during an unfinished repair.
+
+    A repair is a restore or the replacement of a node.
+    """
     preflight.need_vault(stack)
     stack.choose_settings()
     preflight.no_restore(stack)
@@ -123,7 +133,10 @@ def begin(stack: Stack) -> None:
 
 
 def roll(stack: Stack, _options: Sequence[str]) -> None:
-    """Restart the nodes of SEATS one at a time, on IMAGE or the stack's own."""
+    """Restart the nodes that SEATS names, one at a time.
+
+    They get the image that IMAGE names, or else the stack's own image.
+    """
     seats, image = settings.chosen_seats(os.environ), settings.IMAGE.read(os.environ)
     begin(stack)
     if down := sorted({*SEATS} - {*seats, *stack.running_seats()}):
@@ -143,6 +156,7 @@ def roll(stack: Stack, _options: Sequence[str]) -> None:
     if stack.cluster and stack.cluster.level < known:
         level = stack.cluster.level
         say(f"The vault is still at level {level}. 'make finalize' raises it to {known}.")
+        say("Until then, deletions are final and cannot be undone.")
     say(f"Restarted: {', '.join(map(str, seats))}. Each of the five nodes has served a client.")
 
 
@@ -161,7 +175,10 @@ def reload(stack: Stack, _options: Sequence[str]) -> None:
 
 
 def _missing_services(stack: Stack) -> list[str]:
-    """Notes on removed containers that a running vault needs, which `docker ps` does not show."""
+    """Return a warning for each service that a running vault needs, but that has no container.
+
+    `docker ps` does not show a container that was removed.
+    """
     renew = env_file.to_settings(env_file.read(stack.env_file))["RENEW"] or stack.settings.renew
     wanted = ["backup", "probe", *(["renew"] if renew == "yes" else [])]
     return [
@@ -216,7 +233,10 @@ def stop(stack: Stack, _options: Sequence[str]) -> None:
 
 
 def down(stack: Stack, _options: Sequence[str]) -> None:
-    """Delete containers, networks, volumes and the folder; KEEP=backups spares what restores."""
+    """Delete the stack's containers, networks, volumes and folder.
+
+    With KEEP=backups, the backups and the ceremony stay, because a restore needs them.
+    """
     keep, project = settings.KEEP.read(os.environ), stack.project
     if not (stack.containers or stack.volumes or stack.folder.exists()):
         say("nothing is there")

@@ -35,7 +35,10 @@ def confirm(verb: str, command: str) -> None:
 
 
 def need_vault(stack: Stack) -> None:
-    """Refuse if the project has no vault; a new shell may have lost the project's name."""
+    """Refuse to go on if the project has no vault.
+
+    The message names other projects, because a new shell may lack QUORUMVAULT_PROJECT.
+    """
     if stack.volumes:
         return
     others = docker("volume", "ls", "--quiet", "--filter=label=com.docker.compose.volume=ceremony")
@@ -47,7 +50,7 @@ def need_vault(stack: Stack) -> None:
 
 
 def need_ceremony(stack: Stack) -> None:
-    """Refuse if the ceremony is lost while other parts of the vault exist."""
+    """Refuse to go on if the volume `ceremony` is lost while other parts of the vault exist."""
     if (stack.folder / "restore-prepared").exists():
         return  # the restore was interrupted while it exchanged the cluster's directory
     if not stack.cluster and (stack.content.below("/seats") or stack.running_seats()):
@@ -58,19 +61,19 @@ def need_ceremony(stack: Stack) -> None:
 
 
 def no_restore(stack: Stack) -> None:
-    """Refuse while old and restored tokens may be mixed."""
+    """Refuse to go on during an unfinished restore, when old and new HSM tokens may be mixed."""
     if (stack.folder / "restore-prepared").exists():
         raise StackError("a restore was interrupted: 'make restore' finishes it")
 
 
 def no_replacement(stack: Stack) -> None:
-    """Refuse while a seat has no working node."""
+    """Refuse to go on while the replacement of a node is unfinished."""
     if seat := stack.state.replacing:
         raise StackError(f"a replacement was interrupted: 'make replace SEAT={seat}' finishes it")
 
 
 def check_host(stack: Stack) -> None:
-    """Check the ports of what is not running, and the disk space."""
+    """Check that the ports of the stopped services are free, and that the disk has space."""
     wanted = stack.settings
     ports = {f"node-{seat}": wanted.node_ports(seat) for seat in SEATS}
     ports |= {name: [port] for name, port in wanted.monitors.items()}
@@ -98,7 +101,10 @@ def _check_port(port: int) -> None:
 
 
 def check_new_clone(stack: Stack) -> None:
-    """A new clone lacks the edits of deploy/config, and must not undo them unasked."""
+    """Refuse to go on in a new Git clone whose deploy/config differs from the nodes' copies.
+
+    A new clone lacks the operator's edits, and must not undo them without ADOPT=config.
+    """
     only_compose = not (stack.folder / STATE_FILE).exists()
     if stack.state.clone == str(DEPLOY) and (stack.link.exists() or only_compose):
         return
@@ -117,10 +123,11 @@ def check_new_clone(stack: Stack) -> None:
 
 
 def prepare(stack: Stack, *, build: bool = True, new_tokens: tuple[int, ...] = ()) -> None:
-    """Provide the folder and the images, and remove what an interrupted command left.
+    """Create the stack's folder and images, and remove what an interrupted command left.
 
-    Without `build`, an image that exists stays, because Compose would replace every container that
-    runs an older one. The seats in `new_tokens` do not need their old PINs.
+    Without `build`, an existing image is not rebuilt, because Compose would then replace every
+    container that runs the older one. The seats in `new_tokens` get new HSM tokens, so their old
+    PINs may be missing.
     """
     need_ceremony(stack)
     stack.prepare_folder()
@@ -139,7 +146,10 @@ def prepare(stack: Stack, *, build: bool = True, new_tokens: tuple[int, ...] = (
 
 
 def _migrate(stack: Stack, new_tokens: tuple[int, ...]) -> None:
-    """Copy the ids and PINs of an earlier release into volumes. The host keeps its copies."""
+    """Copy the node ids and PINs, which an earlier release kept on the host, into volumes.
+
+    The files on the host are not deleted.
+    """
     pins = {seat: stack.former_pin(seat) for seat in stack.content.unmigrated}
     if lost := [seat for seat, pin in pins.items() if not pin and seat not in new_tokens]:
         raise StackError(

@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 NODES: Final = tuple(f"node-{seat}" for seat in SEATS)
 EXIT_NODE_NOT_INFORMED: Final = 4
-"""Of `member replace`. prepare.sh gives a stopped node the cluster file when it starts."""
+"""The exit code of `member replace` if a node did not get the new cluster file.
+
+prepare.sh gives that file to a stopped node when it starts.
+"""
 
 
 def replace(stack: Stack, options: Sequence[str]) -> None:
@@ -103,10 +106,10 @@ def _retire(stack: Stack, seat: int, member_replace: Sequence[str]) -> None:
 
 
 def restore(stack: Stack, options: Sequence[str]) -> None:
-    """Give all five nodes new tokens and the records of a backup.
+    """Give all five nodes new HSM tokens, and the records of a backup.
 
-    The old tokens and disks are deleted only after all five new ones are complete. From then on a
-    file says where the next run continues.
+    The old tokens and disks are deleted only after all five new ones are complete. From then on, a
+    marker file lets an interrupted restore continue where it stopped.
     """
     storage = settings.FROM.read(os.environ)
     if "ceremony" not in stack.volumes:
@@ -159,7 +162,7 @@ def describe_restore(storage: str, options: Sequence[str]) -> str:
 
 
 def check_same_restore(interrupted: str, asked: str) -> None:
-    """Refuse to continue an interrupted restore in the name of one with other options."""
+    """Refuse to continue an interrupted restore if the new command has different options."""
     if asked and asked != interrupted:
         raise StackError(
             f"a restore with {interrupted or 'other options'} was interrupted, and nothing was "

@@ -1,7 +1,7 @@
 """Brings the containers to the wanted image, settings and configuration.
 
-Compose would replace all changed nodes at once. So it is never given a node that runs: those are
-validated first, and then restarted one at a time while the others serve.
+Compose would replace all changed nodes at once. So running nodes are not left to it. Their
+configuration is validated first, and then they restart one at a time while the others serve.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from stackctl.stack import Stack
 
 EXIT_SEATS_REFUSED: Final = 9
-"""Of prepare.sh. The other seats may start."""
+"""The exit code of prepare.sh if some seats must not start. The other seats may start."""
 REPAIR: Final = (
     "Correct the cause and run this again. 'make replace SEAT=N' replaces a node that is lost, and "
     "QUORUMVAULT_READY_S=600 waits longer."
@@ -36,7 +36,10 @@ def entries(rendered: str, section: str) -> dict[str, str]:
 
 
 class Rollout:
-    """The wanted containers. Creating it checks the compose files."""
+    """Compares the containers with the wanted ones, and starts or restarts them.
+
+    The constructor checks that the compose files are valid.
+    """
 
     def __init__(self, stack: Stack) -> None:
         preflight.check_new_clone(stack)
@@ -54,7 +57,10 @@ class Rollout:
         self._definitions = dict(re.findall(r"^(\S+) (\w+)$", digests, re.MULTILINE))
 
     def _check_networks(self, networks: dict[str, str]) -> None:
-        """Compose v2 stops every container of a network to change it."""
+        """Refuse to change the subnet of a network while nodes are running.
+
+        Compose v2 would stop every container of that network at once.
+        """
         names = [f"{self._stack.project}_{each}" for each in networks]
         template = "--format={{range .IPAM.Config}}{{$.Name}} {{println .Subnet}}{{end}}"
         found = run("docker", "network", "inspect", template, *names).stdout
@@ -89,7 +95,10 @@ class Rollout:
                 )
 
     def validate(self, seats: Sequence[int]) -> None:
-        """Run `config validate` in a twin of each node: same image, variables and volumes."""
+        """Run `config validate` for each seat, in a temporary container.
+
+        That container has the same image, variables and volumes as the seat's node.
+        """
         if seats:
             say("  validating the configuration")
             write_tree(self._stack.folder / "config-new", self._config)
@@ -147,7 +156,10 @@ class Rollout:
         self._stack.start(*(f"node-{seat}" for seat in seats), *others)
 
     def restart(self, seats: Sequence[int], started: Sequence[int]) -> None:
-        """Restart running nodes one at a time, once the `started` ones serve; ends when all do."""
+        """Restart the running nodes of `seats` one at a time, and return when all nodes serve.
+
+        It first waits until the nodes in `started` serve.
+        """
         pending = list(seats)
 
         def may_go_on(problems: health.Problems) -> bool:
@@ -203,7 +215,10 @@ class Rollout:
         say(f"  node {seat} reloaded: {', '.join(outcome['changed']) or 'no change'}")
 
     def update_services(self) -> None:
-        """Bring backup, renewal, monitoring and the services of overrides up to date."""
+        """Update all services other than the nodes, such as backup, renewal and monitoring.
+
+        This includes the services that the user's override files add.
+        """
         handled = re.compile(r"node-\d|cli|export|operator|wan")
         off = {"prometheus", "alertmanager", "grafana"} - self._stack.settings.monitors.keys()
         self._stack.remove(*off)
@@ -211,4 +226,6 @@ class Rollout:
         self._stack.start(*wanted, options=("--remove-orphans",))
         self._stack.take_files()
         health.wait_for_monitors(self._stack)
+        if "prometheus" not in off:  # Its container stays when an upgrade changes only the rules.
+            docker("exec", f"{self._stack.project}-prometheus", "sh", "-c", "kill -HUP 1")
         images.drop_untagged()

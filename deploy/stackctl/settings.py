@@ -1,4 +1,4 @@
-"""The settings of a stack: each keeps its value until its variable is given again."""
+"""The settings of a stack. Each is remembered until a command sets its variable again."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 DEFAULT_PROJECT: Final = "quorumvault"
-PERMANENT: Final = ("net", "cluster_name", "grace_s", "limit", "shards")
-"""The settings that the vault's cluster file has for good."""
+PERMANENT: Final = ("net", "cluster_name", "grace_s", "limit", "shards", "undo_s")
+"""The settings that are stored in the vault's cluster file, and can never change."""
 
 
 @dataclass(frozen=True)
 class Settings:
-    """The values as the user gave them; VARIABLES has their syntax."""
+    """A stack's settings, as the strings that the user gave. `VARIABLES` has their syntax."""
 
     net: str = "172.30"
     ports: str = "1"
@@ -26,6 +26,7 @@ class Settings:
     grace_s: str = "86400"
     limit: str = "10"
     shards: str = "16"
+    undo_s: str = "604800"
     witness: str = "no"
     image: str = "quorumvault:local"
     monitoring_image: str = "quorumvault-monitoring:local"
@@ -41,7 +42,10 @@ class Settings:
 
     @property
     def monitoring_ports(self) -> str:
-        """The first digit of the monitoring's ports. It is never 6, because 69090 is no port."""
+        """The first digit of the monitoring services' ports.
+
+        It is at most 5, because 69090 would not be a valid port.
+        """
         return min(self.ports, "5")
 
     @property
@@ -64,7 +68,7 @@ class Variable(NamedTuple):
     advice: str
 
     def read(self, environment: Mapping[str, str]) -> str:
-        """The checked value; empty if it is not given."""
+        """Return the variable's value after checking its syntax; empty if it is not set."""
         value = environment.get(self.name, "").strip()
         if re.search("://.*:.*@", value):
             raise StackError(
@@ -102,6 +106,9 @@ VARIABLES: Final = {
     ),
     "limit": Variable("QUORUMVAULT_LIMIT", r"[1-9]\d?|100", "a number of guesses, 1 to 100"),
     "shards": Variable("QUORUMVAULT_SHARDS", rf"(?!0){_OCTET}|256", "a number of shards, 1 to 256"),
+    "undo_s": Variable(
+        "QUORUMVAULT_UNDO_S", r"[1-9]\d{0,4}|604800", "seconds, 1 to 99999, or 604800 for a week"
+    ),
     "witness": Variable("WITNESS", *_YES_NO),
     "image": Variable("QUORUMVAULT_IMAGE", *_IMAGE),
     "monitoring_image": Variable("QUORUMVAULT_MONITORING_IMAGE", *_IMAGE),
@@ -126,6 +133,10 @@ COMPOSE_PROJECT: Final = PROJECT._replace(name="COMPOSE_PROJECT_NAME")
 RUN: Final = Variable("QUORUMVAULT_RUN", "/[^:]+", "an absolute path without ':'")
 IMAGE: Final = Variable("IMAGE", *_IMAGE)
 FROM: Final = Variable("FROM", *_STORAGE)
+OPERATOR: Final = Variable(
+    "OPERATOR", r"\w[\w.-]{0,62}", "up to 63 letters and digits, with '.', '-' or '_' between them"
+)
+ROLE: Final = Variable("ROLE", "viewer|support|backup|admin", "viewer, support, backup or admin")
 SEAT: Final = Variable("SEAT", "[1-5]", "one number, 1 to 5")
 ADOPT: Final = Variable("ADOPT", "yes|config", "yes or config")
 KEEP: Final = Variable("KEEP", "backups", "KEEP=backups, or no KEEP= to delete everything")
@@ -138,7 +149,7 @@ def chosen_seats(environment: Mapping[str, str]) -> list[int]:
 
 
 def merge(saved: Settings, environment: Mapping[str, str]) -> Settings:
-    """The saved settings with the given ones over them."""
+    """Return the saved settings, overridden by the variables that the environment sets."""
     given = {key: value for key, each in VARIABLES.items() if (value := each.read(environment))}
     if given.get("grafana") == "yes":
         given["monitoring"] = "yes"

@@ -22,11 +22,14 @@ if TYPE_CHECKING:
 
 _OVERRIDE: Final = "docker-compose.override.y*ml"
 _SECRETS: Final = ("storage", "alerting", "probe")
-"""The parts of the stack's folder that a service sees below /run."""
+"""The subfolders of the stack's folder that are mounted below /run in a service's container."""
 
 
 def lock_file(project: str) -> Path:
-    """The same for all users and clones, as the project's containers are."""
+    """Return the path of the project's lock file.
+
+    All users and Git clones share it, because they also share the project's containers.
+    """
     return Path(f"/tmp/quorumvault-{project}.lock")  # noqa: S108 - never written
 
 
@@ -44,7 +47,10 @@ def lock(project: str) -> None:
 
 
 class Stack:
-    """The project as it is now. `settings` are the wanted ones, `state.settings` the saved ones."""
+    """The current state of one Compose project.
+
+    `settings` has the settings that this command wants, and `state.settings` has the saved ones.
+    """
 
     def __init__(self, project: str, *, is_usual: bool) -> None:
         self.project = project
@@ -67,7 +73,11 @@ class Stack:
 
     @property
     def env_file(self) -> Path:
-        """Compose reads `.env` by itself, so that file is for the project that it names."""
+        """The file with the project's variables for Compose.
+
+        Compose reads `deploy/.env` automatically, so only the project that this file names uses it.
+        Any other project has a file in its own folder.
+        """
         return DEPLOY / ".env" if self._is_usual else self.folder / "env"
 
     @property
@@ -77,11 +87,14 @@ class Stack:
 
     @property
     def cluster(self) -> Cluster | None:
-        """The vault, as of the last `read_volumes`."""
+        """The vault's cluster file as `read_volumes` last read it; None if there is no vault."""
         return self.content.cluster
 
     def _check_clone(self) -> None:
-        """Another clone has other code and another configuration."""
+        """Refuse to go on if another Git clone manages this stack, unless ADOPT is set.
+
+        That clone may have different code and a different configuration.
+        """
         home = Path(self.state.clone or DEPLOY)
         if not settings.ADOPT.read(os.environ) and home.is_dir() and not home.samefile(DEPLOY):
             raise StackError(
@@ -90,7 +103,10 @@ class Stack:
             )
 
     def choose_settings(self) -> None:
-        """Lay the given variables over the saved settings; refuses what the vault cannot change."""
+        """Override the saved settings with those of `.env` and of the environment.
+
+        It refuses a change that the existing vault cannot make.
+        """
         edited = env_file.to_settings(env_file.read(self.env_file))
         self.settings = settings.merge(settings.merge(self.state.settings, edited), os.environ)
         self.read_volumes()
@@ -101,7 +117,11 @@ class Stack:
             settings.check_change(old, self.settings, running=bool(self.running_seats()))
 
     def _forget_deleted_vault(self) -> None:
-        """`docker compose down -v` leaves the folder, whose repairs must not reach a new vault."""
+        """Clear the saved state if it belongs to a vault that was deleted.
+
+        `docker compose down -v` leaves the stack's folder behind. An unfinished replacement or
+        restore that is recorded there must not be continued in a new vault.
+        """
         known = self.folder / "connection.json"
         if known.exists() and (
             self.cluster.cluster_id not in known.read_text() if self.cluster else not self.volumes
@@ -138,7 +158,7 @@ class Stack:
         return [each for each in SEATS if self.status(f"node-{each}") in {"running", "paused"}]
 
     def names(self, *services: str) -> list[str]:
-        """The containers of those services that have one."""
+        """Return the container names of these services, skipping services without a container."""
         return [self.containers[each].name for each in services if each in self.containers]
 
     def remove(self, *services: str) -> None:
@@ -153,7 +173,7 @@ class Stack:
         return self.state.images.get(f"node-{seat}", self.settings.image)
 
     def node_id(self, seat: int) -> int:
-        """It differs from the seat after a replacement."""
+        """Return the id of the node in this seat. It differs from the seat after a replacement."""
         return self.cluster.ids[seat] if self.cluster else seat
 
     def compose(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -183,7 +203,10 @@ class Stack:
         return files
 
     def variables(self) -> dict[str, str]:
-        """What Compose needs to make the wanted containers; empty values stand for defaults."""
+        """Return the variables with which Compose creates the wanted containers.
+
+        An empty value stands for the default.
+        """
         files, edited = self._files(), env_file.read(self.env_file)
         found_by_compose = [DEPLOY / "docker-compose.yml", *DEPLOY.glob(_OVERRIDE)]
         is_plain = self._is_usual and files == found_by_compose
@@ -198,7 +221,7 @@ class Stack:
         return found
 
     def start(self, *services: str, options: tuple[str, ...] = (), **variables: str) -> None:
-        """Create and start these services and no other; one that differs is made again."""
+        """Create and start only these services. An outdated container is recreated."""
         done = self.compose("up", "--detach", "--no-deps", *options, *services, **variables)
         if "overlaps" in done.stderr:
             net = self.settings.net
@@ -212,7 +235,10 @@ class Stack:
 
     @contextmanager
     def operator(self, storage: str = "") -> Iterator[None]:
-        """The container for `operate`, on this storage or that of the settings."""
+        """Run the container `operator`, which `operate` needs, during the `with` block.
+
+        It uses `storage` for the vault's backups, or else the storage in the settings.
+        """
         if self._has_operator:
             yield
             return
@@ -240,7 +266,7 @@ class Stack:
         return run("docker", "exec", "--interactive", *script, *step, capture=capture, given=given)
 
     def client(self, *arguments: str, capture: bool = True) -> subprocess.CompletedProcess[str]:
-        """Run `quorumvault` of the image with the files and ports of a client on this host."""
+        """Run `quorumvault` in a container, with the files and ports of a client on this host."""
         if self.content.client_files:
             files = [f"--volume={self.project}_ceremony:{volumes.CEREMONY}:ro"]
             connection = f"{volumes.CEREMONY}/clients/connection.json"
@@ -258,9 +284,10 @@ class Stack:
         )  # fmt: skip
 
     def _any_image(self) -> str:
-        """The stack's image, or else one of the nodes that Docker still has; empty if none is left.
+        """Return the id of the stack's image, or else of a node's image; empty if none exists.
 
-        The containerd image store forgets an image that loses its name, even while it runs.
+        With the containerd image store, Docker forgets an image that loses its name, even while a
+        container runs it.
         """
         nodes = [each for name, each in self.containers.items() if "node-" in name]
         names = [self.settings.image, *(n.image for n in nodes), *(n.image_id for n in nodes)]
@@ -269,7 +296,10 @@ class Stack:
     # ------------------------------------------------------------ files
 
     def read_volumes(self) -> None:
-        """Update `content`. Only an image can read volumes, so without one it stays empty."""
+        """Read the vault's volumes into `content`.
+
+        That needs a container, so `content` stays empty if no image exists.
+        """
         if (names := self.volumes) and (image := self._any_image()):
             self.content = volumes.read(self.project, names, image)
 
@@ -285,7 +315,7 @@ class Stack:
         return copy or volumes.shared_config(folder.read_tree(self.folder / f"config-{seat}"))
 
     def put_config(self, seat: int, files: folder.Files) -> None:
-        """Replace the node's copy of deploy/config; needs the operator."""
+        """Replace the node's copy of deploy/config. Call it inside `with stack.operator()`."""
         must(self.operate("put-config", str(seat), capture=True, given=volumes.as_archive(files)))
 
     def prepare_folder(self) -> None:
@@ -298,7 +328,11 @@ class Stack:
             (self.folder / name).chmod(mode)
 
     def former_pin(self, seat: int) -> bytes:
-        """The PIN of an earlier release, which a running node may have the last copy of."""
+        """Return the seat's PIN from the file in which an earlier release kept it on the host.
+
+        If that file is gone, the PIN is recovered from the running node. The result is empty if
+        that fails too.
+        """
         path = self.folder / "secrets" / f"pin-{seat}"
         if not (path.is_file() and path.stat().st_size):
             done = run("docker", "exec", f"{self.project}-node-{seat}", "cat", "/run/secrets/pin")

@@ -38,6 +38,46 @@ def operate(step: str, stack: Stack, options: Sequence[str]) -> None:
         stack.take_files()
 
 
+def finalize(stack: Stack, options: Sequence[str]) -> None:
+    """Finalize an upgrade by raising the vault's level, and reload the nodes' configuration.
+
+    At the new level, `configure` in shared.sh lets the tenant `demo` undo deletions.
+    """
+    begin(stack)
+    preflight.prepare(stack, build=False)
+    with stack.operator():
+        must(stack.operate("finalize", *options))
+        stack.take_files()
+        for seat in () if "--dry-run" in options else stack.running_seats():
+            stack.put_config(seat, stack.config(seat))
+            must(stack.operate("reload", str(stack.node_id(seat))))
+
+
+def grant(stack: Stack, _options: Sequence[str]) -> None:
+    """Create a folder for OPERATOR, with a certificate for ROLE and a connection file."""
+    if not (name := settings.OPERATOR.read(os.environ)):
+        raise StackError("usage: make grant OPERATOR=NAME [ROLE=viewer|support|backup|admin]")
+    operate("grant", stack, (name, settings.ROLE.read(os.environ)))
+    if name not in {"operator", "services"}:
+        say(f"Give {name} the folder {stack.folder}/operators/{name}, with its connection.json.")
+
+
+def withdraw(stack: Stack, _options: Sequence[str]) -> None:
+    """Withdraw the certificates of the operator that the variable OPERATOR names.
+
+    This can be urgent, so it also works while the replacement of a node is unfinished.
+    """
+    name = settings.OPERATOR.read(os.environ)
+    preflight.need_vault(stack)
+    stack.choose_settings()
+    preflight.no_restore(stack)
+    preflight.prepare(stack, build=False)
+    with stack.operator():
+        done = stack.operate("withdraw", name)
+        stack.take_files()
+    must(done, "Not every node has the withdrawal: correct the cause above, and repeat the command")
+
+
 def add_signing_keys(stack: Stack, _options: Sequence[str]) -> None:
     """Read each seat's public key inside its node's container, and publish the five keys."""
     begin(stack)
@@ -53,7 +93,10 @@ def add_signing_keys(stack: Stack, _options: Sequence[str]) -> None:
 
 
 def signing_key_in(doctor: CompletedProcess[str], container: str) -> str:
-    """The key in the output of `doctor`, whose exit code is about other checks too."""
+    """Return the seat's public signing key from the output of `doctor`.
+
+    The exit code of `doctor` is ignored, because other checks can make it fail too.
+    """
     try:
         findings = {each["check"]: each for each in json.loads(doctor.stdout)["findings"]}
     except ValueError:
@@ -68,7 +111,7 @@ def signing_key_in(doctor: CompletedProcess[str], container: str) -> str:
 
 
 def rotate_authority(stack: Stack, options: Sequence[str]) -> None:
-    """Take one step of the rotation, hand out the files and reload the nodes."""
+    """Take one step of the CA's rotation, distribute the new files, and reload the nodes."""
     step, *rest = options or [""]
     if step not in AFTER_ROTATION_STEP:
         raise StackError(f"STEP is {step!r}: use STEP=next, then STEP=switch, then STEP=finish")

@@ -30,7 +30,7 @@ _PATHS: Final = (
 
 
 class Cluster(NamedTuple):
-    """What the commands need of `cluster.json`; `ids` has the node of each seat."""
+    """The values of `cluster.json` that the commands need. `ids` maps each seat to its node."""
 
     cluster_id: str
     permanent: dict[str, str]
@@ -55,7 +55,7 @@ class Content:
 
     @property
     def cluster(self) -> Cluster | None:
-        """None before the vault is created, and if its ceremony is lost."""
+        """The values of `cluster.json`; None if no vault was created, or if the file is lost."""
         ceremony = self.below(CEREMONY)
         if not {"complete", "cluster/cluster.json"} <= ceremony.keys():
             return None
@@ -64,6 +64,7 @@ class Content:
         found["net"] = found["nodes"][0]["peer"].rsplit(".", 2)[0]
         if found["grace_s"] == 120:
             found["grace_s"] = 86_400  # as nodes read it
+        found.setdefault("undo_s", 604_800)
         return Cluster(
             cluster_id=found["cluster_id"],
             permanent={key: str(found[key]) for key in PERMANENT},
@@ -83,7 +84,7 @@ class Content:
 
     @property
     def unmigrated(self) -> list[int]:
-        """The seats of an earlier release, whose ids and PINs are not in volumes yet."""
+        """The seats from an earlier release, whose node ids and PINs are not in volumes yet."""
         return [n for n in SEATS if self.below(f"/seats/node-{n}/etc").keys() == {"cluster.json"}]
 
     def is_refused(self, seat: int) -> bool:
@@ -92,7 +93,10 @@ class Content:
 
 
 def read(project: str, volumes: Collection[str], image: str) -> Content:
-    """Read those of the volumes that exist; Docker would create the others."""
+    """Read the vault's files from its volumes.
+
+    Only existing volumes are mounted, because Docker would create the missing ones.
+    """
     argv = [
         "docker", "run", "--rm", "--network=none", "--log-driver=none", "--entrypoint=tar",
         *(f"--volume={project}_{name}:{at}:ro" for name, at in MOUNTS.items() if name in volumes),
@@ -109,9 +113,14 @@ def read(project: str, volumes: Collection[str], image: str) -> Content:
 
 
 def shared_config(files: Files) -> Files:
-    """A configuration without what `configure` of shared.sh changes in each node's copy."""
+    """Return a configuration without the parts that differ from node to node.
+
+    `configure` in shared.sh adds these parts to each node's copy.
+    """
     return {
-        name: re.sub(rb"\A\xef\xbb\xbf|(?m:^node_id *=.*\n?)", b"", content)
+        name: re.sub(
+            rb"\A\xef\xbb\xbf|(?m:^(node_id *=|.*# added by the stack).*\n?)", b"", content
+        )
         if name == "node.toml"
         else content
         for name, content in files.items()

@@ -1,4 +1,6 @@
 // An Authenticator for docs/apps/kotlin.md, A passkey. It has never been run.
+// It needs androidx.credentials:credentials and credentials-play-services-auth.
+// The domain rpId must list the app in its /.well-known/assetlinks.json.
 
 class AndroidPasskeys(val activity: Activity, val rpId: String, val label: String) : Authenticator {
     private val manager = CredentialManager.create(activity)

@@ -1,4 +1,6 @@
 // An Authenticator for docs/apps/swift.md, A passkey. It has never been run.
+// Pass it SwiftUI's @Environment(\.authorizationController).
+// The app needs the associated domain "webcredentials:" with your rpID.
 
 import AuthenticationServices
 import SwiftUI

@@ -25,6 +25,7 @@ FEATURES = [
     "signed-shares",
     "one-proof",
     "second-opinions",
+    "final-deletion",
 ]
 OUTCOMES = {
     errors.AlreadyRegistered: "already-registered",
@@ -127,7 +128,7 @@ def perform(task: dict[str, Any]) -> dict[str, Any]:
                 case "status":
                     result["guesses_remaining"] = vault.status().guesses_remaining
                 case "delete":
-                    vault.delete()
+                    vault.delete(final=task["final"])
     except errors.WrongPassword as error:
         result.update(outcome="wrong-password", guesses_remaining=error.remaining)
     except errors.VaultError as error:

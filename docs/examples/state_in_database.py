@@ -4,6 +4,10 @@
 
 The lock is a lease in the same row, so it ends even if its process dies. Each statement is a
 transaction of its own. With several machines, use the database's clock in place of `time.time`.
+
+With Flask-SQLAlchemy, do not use `db.session`, which holds the caller's transaction. Begin each
+method with `with Session(db.engine) as session, session.begin():`, and make the connection pool
+large enough for this extra connection.
 """
 
 import sqlite3

@@ -1,4 +1,4 @@
-"""Estimates how much time a recovery needs from its turn to its key (I14).
+"""Estimates how much time a recovery needs from its admission until it has the key (I14).
 
 A guess is lost if the caller's time ends between the charge and the proof. That is worse than a
 needless refusal, so the estimate follows the slowest recent requests, and not their mean. It fades
@@ -11,7 +11,8 @@ from typing import Final
 
 HALF_LIFE_S: Final = 10.0
 DEVICE_S: Final = 2.0
-"""What a node cannot see: Argon2id, the device's storage, and the way to the device and back."""
+"""The time allowed for the steps that a node cannot measure: Argon2id on the user's device, the
+device's storage, and the network round trip."""
 
 
 class CallTime:

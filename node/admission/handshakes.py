@@ -31,20 +31,24 @@ if TYPE_CHECKING:
 
 FOR_A_NEW_CALL: Final = 2.5
 FOR_A_LATER_STEP: Final = 0.5
-"""Credits for a finished request. A call earns more than the connections that it needs, because
-some connections are not used, and the queue must not run empty."""
+"""The credits that a finished request earns: FOR_A_NEW_CALL if it began a call, and otherwise this
+amount. A call earns more credits than it needs connections, because some connections are never
+used, and the queue must not run empty."""
 FOR_A_LATE_TICK: Final = 0.1
-"""A worker that is always late must still get the requests that earn it credits."""
+"""The credits that a delayed tick earns. Without them, a worker whose ticks are always delayed
+would get no requests, and so could never earn credits."""
 SAVED_CREDITS: Final = 16
-"""A busy worker saves no more, so that a burst of handshakes cannot delay its heartbeats."""
+"""The most credits that a busy worker can save, so that a burst of handshakes cannot delay its
+heartbeats."""
 FOR_A_PUNCTUAL_TICK: Final = 2
 MAX_FOR_A_TICK: Final = 200
 HOLD_S: Final = 10.0
-"""As long as a request waits in the queue."""
+"""How long a connection may wait for its handshake. A request may wait equally long in the
+queue."""
 
 
 class HandshakePacer:
-    """Stands before one worker's client listener; used on the event loop.
+    """Decides when a worker's client connections begin TLS; used on the event loop.
 
     Attributes:
         begin: begins the handshake of a connection that has waited so many seconds; false if its
@@ -71,7 +75,10 @@ class HandshakePacer:
         self._earn(0)
 
     def tick(self, late_s: float) -> None:
-        """Note the delay of a tick, and close the connections that have waited in vain."""
+        """Add credits for handshakes at a timer tick that came `late_s` seconds late.
+
+        It also closes the connections that have waited longer than HOLD_S.
+        """
         is_punctual = late_s <= LATE_S
         self._for_a_tick = min(self._for_a_tick + FOR_A_PUNCTUAL_TICK, MAX_FOR_A_TICK) * is_punctual
         self._earn(self._for_a_tick or FOR_A_LATE_TICK)
@@ -79,7 +86,7 @@ class HandshakePacer:
             self.close_oldest()
 
     def finished(self, began_a_call: bool) -> None:  # noqa: FBT001 - the queue's callback
-        """Earn the credits for a request."""
+        """Add the credits for handshakes that a finished request earns."""
         self._earn(FOR_A_NEW_CALL if began_a_call else FOR_A_LATER_STEP)
 
     def close_oldest(self) -> None:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 WINDOW_S: Final = 60.0
 MAX_ACCOUNTS: Final = 100_000
-"""Accounts that are remembered at once; about 10 MB."""
+"""The most accounts whose request rate is tracked at once. They take about 10 MB."""
 
 
 class AccountRate:
@@ -76,16 +76,16 @@ class Intake:
 
     def __init__(self) -> None:
         self.stopping = False
-        """The process is shutting down."""
+        """Whether the process is shutting down."""
         self.drained = False
-        """An operator drained the node; the process stays."""
+        """Whether an operator has drained the node. The process keeps running."""
         self.disk_short = False
         self.disk_slow = False
         self.halted = False
-        """The store is gone."""
+        """Whether the node has halted because the files of its store have disappeared."""
 
     def set_drained(self, *, drained: bool) -> None:
-        """An operator drains or undrains the node."""
+        """Record that an operator has drained the node, or has ended the drain."""
         self.drained = drained
 
     def check(self) -> None:

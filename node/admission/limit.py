@@ -27,8 +27,9 @@ class _Target(NamedTuple):
     wait_s: float
     """The wait for the resource that we accept."""
     spare: int
-    """Calls that are added to the estimate. A part may be slow even without load, and must still
-    get work. The addition also makes nodes that share a resource converge on equal parts of it."""
+    """The number of calls that is added to the estimate, so that a resource that is slow even
+    without load still gets work. The addition also makes nodes that share a resource converge on
+    equal parts of it."""
 
     def estimate(self, running: float, waited_s: float) -> float:
         """How many calls fit, if one of `running` calls has waited this long."""
@@ -41,22 +42,24 @@ TARGETS: Final[dict[Resource, _Target]] = {
     "log": _Target(wait_s=3.0, spare=4),
     "cpu": _Target(wait_s=0.15, spare=4),
 }
-"""The first two are well below the deadlines for shares and for a commit. The third is the delay of
-the event loop, and is well below the silence after which a shard holds an election."""
+"""The accepted wait for each resource. Those for `hsm` and `log` are well below the deadlines for
+shares and for a commit. That for `cpu` is the delay of the event loop, and is well below the
+election timeout."""
 LATE_S: Final = 0.05
-"""A worker whose ticks are later than this has no CPU time to spare."""
+"""A worker whose ticks are delayed by more than this has no CPU time to spare."""
 FIRST_LIMIT: Final = 4
 MAX_GROWTH: Final = 4
 """An estimate is trusted up to this multiple of the calls that were running."""
 MAX_HSM_EXCESS: Final = 2
-"""Free places beyond this multiple of the HSMs' estimate are removed at once."""
+"""While the HSMs are the bottleneck, the limit for new calls drops at once to this multiple of the
+number of calls that they can serve, but not below the number of running calls."""
 MEMORY_S: Final = 2.0
 """The limit follows the estimates of about this period. If calls take longer, it falls within one
 round of calls, and rises within two."""
 RECENT_COMMITS: Final = 9
 STALLED_FACTOR: Final = 4
-"""A saturated log slows all commits. One that takes this many times the median of the recent ones
-has waited for its own shard instead, whose leader is slow or missing."""
+"""A long commit is ignored if it takes this many times the median of the recent commits. Overload
+slows all commits, so a single slow one means that its shard's leader is slow or missing."""
 LAG_SMOOTHING: Final = 0.1
 
 
@@ -72,13 +75,14 @@ class CallLimit:
         self._commits_s: deque[float] = deque(maxlen=RECENT_COMMITS)
 
     def tick(self, late_s: float) -> None:
-        """Note by how much the event loop has delayed a tick."""
+        """Record by how much the event loop has delayed a tick."""
         self._lag_s += LAG_SMOOTHING * (late_s - self._lag_s)
 
     def learn(self, running: float, took_s: float, log_s: float, places: int = 1) -> None:
         """Learn from a request that took `took_s`, of which it waited `log_s` for commits.
 
-        `running` is the number of calls that ran at that time, of which this one was `places`.
+        `running` is the number of calls that ran at that time. This request counted as `places` of
+        them.
         """
         if log_s:
             self._commits_s.append(log_s)
@@ -91,7 +95,7 @@ class CallLimit:
         waits_s = {"hsm": self._hsm_s, "log": self._log_s, "cpu": self._lag_s}
         estimates = {name: TARGETS[name].estimate(running, waits_s[name]) for name in TARGETS}
         lowest = min(estimates, key=estimates.__getitem__)
-        # A late event loop lengthens the other waits too.
+        # A delayed event loop lengthens the other waits too.
         self.short = "cpu" if self._lag_s > LATE_S else lowest
         estimate = min(estimates[lowest], FIRST_LIMIT + MAX_GROWTH * running)
         # A request counts by the time that it took. Otherwise a flood of requests that are refused

@@ -1,4 +1,4 @@
-"""The order in which waiting requests get their turn: by tenant, then by account."""
+"""The order in which waiting requests are admitted: by tenant, then by account."""
 
 from __future__ import annotations
 
@@ -10,15 +10,18 @@ if TYPE_CHECKING:
 
 QUIET_S: Final = 10.0
 NEW_CALLS: Final = 4
-"""An account counts as a newcomer for this many calls, and again after QUIET_S without any. A
-change of password makes three."""
+"""The first calls of an account, up to this number, go to the front of the line. The count starts
+again after QUIET_S without a call. A change of password makes three calls."""
 MAX_ACCOUNTS: Final = 16_384
 
 T = TypeVar("T")
 
 
 class Arrivals:
-    """Keeps an account that sends one call after the other from always being the newest."""
+    """Counts each account's recent calls, to tell newcomers from accounts that keep calling.
+
+    The newest call is admitted first, so an account that keeps calling would otherwise always win.
+    """
 
     def __init__(self) -> None:
         self._calls: OrderedDict[bytes, tuple[float, int]] = OrderedDict()
@@ -37,10 +40,10 @@ class Arrivals:
 
 
 class Lines(Generic[T]):
-    """One line of accounts for each tenant. Tenants take turns.
+    """The waiting requests, in one line of accounts for each tenant.
 
-    An account has one place in its line, however many of its requests wait. After its turn it goes
-    to the end.
+    Tenants are served round-robin. An account has one place in its line, however many of its
+    requests wait. When one of them is admitted, the account goes to the end of the line.
     """
 
     def __init__(self) -> None:
@@ -74,8 +77,11 @@ class Lines(Generic[T]):
         lines = (line for line in self._tenants.values() if account in line)
         return next((request for line in lines for request in line[account]), None)
 
-    def take_turn(self, skip: Container[str] = ()) -> T | None:
-        """The request whose turn it is, outside the tenants in `skip`. The caller removes it."""
+    def take_next(self, skip: Container[str] = ()) -> T | None:
+        """Return the next request to admit, ignoring the tenants in `skip`.
+
+        The caller must remove the request.
+        """
         tenant = next((each for each in self._tenants if each not in skip), None)
         if tenant is None:
             return None

@@ -5,11 +5,11 @@ has its own limit, so new calls never keep the vault from finishing what it has 
 
 Among new calls the newest goes first. Under a lasting overload, the oldest would always have waited
 until its client was about to leave, and the vault would charge guesses for answers that nobody
-reads. A request that gets no turn is refused only after WAIT_S, because a quick refusal would send
-its client to the other nodes, which share the same HSMs and disks.
+reads. A request that cannot be admitted is refused only after WAIT_S, because a quick refusal would
+send its client to the other nodes, which share the same HSMs and disks.
 
-An overloaded worker also refuses a new call whose turn comes too late for its caller's deadline.
-That is all that a deadline does, so a caller gains nothing by naming a false one.
+An overloaded worker also refuses a new call that could no longer finish before its caller's
+deadline. That is all that a deadline does, so a caller gains nothing by naming a false one.
 
 A request that is refused here was not proposed, so its problem has `charged: no` (I12).
 """
@@ -33,19 +33,22 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
 
 WAIT_S: Final = 10
-"""The longest wait for a turn.
+"""The longest time that a request waits to be admitted.
 
 Waiting this long lets calls survive a burst or a failover. An earlier refusal would shorten the
 waits under overload, but the vault would complete fewer calls."""
 RETRY_AFTER_S: Final = 20
-"""With WAIT_S, this is the default time limit of a call. A client that came back sooner would count
-as the newest, although it has too little time left to finish."""
+"""The Retry-After for a new call that was not admitted. Together with WAIT_S, it equals the default
+time limit of a call. A client that came back sooner would be admitted first, as the newest,
+although it has too little time left to finish."""
 CONTINUING_FACTOR: Final = 3
-"""Requests that continue a call get this multiple of their limit, because they end soonest if they
-share a commit. That does not hold while the HSMs are short, which serve one request at a time."""
+"""The limit for requests that continue a call is multiplied by this factor, because they finish
+soonest if many share one commit. The factor is not used while the HSMs are the bottleneck, because
+an HSM serves one request at a time."""
 REGISTRATION_PLACES: Final = 5
-"""The places that the start of a registration takes. A registration has five times as many requests
-as a recovery, and all of them must end within the client's time limit."""
+"""The first request of a registration counts as this many calls against the limit. A registration
+has five times as many requests as a recovery, and all of them must end within the client's time
+limit."""
 
 
 @dataclass(slots=True, eq=False)
@@ -59,13 +62,13 @@ class _Request:
     has_priority: bool = False
     is_waiting: bool = False
     is_running: bool = False
-    is_late: bool = False
+    misses_deadline: bool = False
     log_s: float = 0.0
 
 
 @dataclass(slots=True)
 class _Kind:
-    """The requests that begin a call, or those that continue one."""
+    """The limit and the queue for one kind of request: those that begin or continue a call."""
 
     batch_factor: int = 1
     limit: CallLimit = field(default_factory=CallLimit)
@@ -82,7 +85,7 @@ _current: Final[ContextVar[_Request | None]] = ContextVar("admitted request", de
 
 
 def waited_for_log(seconds: float) -> None:
-    """Note that the request of the current task has waited this long for a commit."""
+    """Record that the request of the current task has waited this long for a commit."""
     if (request := _current.get()) is not None:
         request.log_s += seconds
 
@@ -92,8 +95,8 @@ class CallQueue:
 
     Attributes:
         most: how many requests may run and wait together (`limits.concurrent_requests`).
-        waiting: the number of requests that wait for their turn.
-        on_finished: is told for each request that has run whether it began a call.
+        waiting: the number of requests that wait to be admitted.
+        on_finished: is called after each request that has run, with whether it began a call.
 
     """
 
@@ -108,12 +111,13 @@ class CallQueue:
         self._call_time = CallTime()
         self._forwarded = 0
         self._with_priority: set[bytes] = set()
-        """The accounts of which a request with priority runs or waits; each has one at most."""
+        """The accounts that have a running or waiting request with priority. An account has at most
+        one such request."""
         self._idle = asyncio.Event()
         self._idle.set()
 
     def tick(self, late_s: float) -> None:
-        """Note by how much the event loop has delayed a tick."""
+        """Record by how much the event loop has delayed a tick."""
         self._new.limit.tick(late_s)
         self._continuing.limit.tick(late_s)
 
@@ -127,7 +131,7 @@ class CallQueue:
         await self._idle.wait()
 
     @asynccontextmanager
-    async def turn(
+    async def admitted(
         self,
         tenant: str,
         account: bytes,
@@ -135,13 +139,14 @@ class CallQueue:
         places: int = 1,
         left_s: float = math.inf,
     ) -> AsyncIterator[None]:
-        """Run a request in its turn. `continues` says whether its call has begun by now.
+        """Wait until a request is admitted, and count it as running inside the `with` block.
 
-        As a new call it takes `places`, and begins as soon as one of them is free. Its caller will
-        give up after `left_s`.
+        `continues` returns whether the request belongs to a call that has already begun. If not,
+        the request counts as `places` calls, and is admitted as soon as there is room for one. Its
+        caller will give up after `left_s`.
 
         Raises:
-            Problem: 429, the request got no turn.
+            Problem: 429, the request was not admitted.
 
         """
         loop = asyncio.get_running_loop()
@@ -182,7 +187,7 @@ class CallQueue:
 
     @contextmanager
     def forwarded(self) -> Iterator[None]:
-        """Count a request that gets its turn in another worker, so that a drain waits for it."""
+        """Count a request that was forwarded to another worker, so that a drain waits for it."""
         self._forwarded += 1
         self._idle.clear()
         try:
@@ -192,7 +197,7 @@ class CallQueue:
             self._update_idle()
 
     def reconsider(self, account: bytes) -> None:
-        """Give priority to the account's waiting request, if its call has begun meanwhile."""
+        """Give priority to the account's waiting request, if it now continues a call."""
         request = self._new.waiting.first_of(account) if self.waiting else None
         if request is not None and self._deserves_priority(request):
             self._stop_waiting(request)
@@ -203,7 +208,7 @@ class CallQueue:
         return request.account not in self._with_priority and request.continues()
 
     def _make_room(self, tenant: str, account: bytes, *, priority: bool) -> None:
-        """If the queue is full, refuse the request with the least claim to a turn.
+        """If the queue is full, refuse either this request or a waiting one.
 
         A new call is refused at once if its account already has a new call waiting. Otherwise the
         request displaces the last new call of the tenant with the most new calls waiting. If no new
@@ -249,11 +254,14 @@ class CallQueue:
             self._kind_of(request).waiting.remove(request.tenant, request.account, request)
 
     def _admit(self) -> None:
-        """Fill the free places. A tenant begins no call while a call of its own waits to go on."""
+        """Admit waiting requests while the limits allow it.
+
+        A tenant begins no new call while one of its requests waits to continue a call.
+        """
         if not self.waiting:
             return
         for kind, skipped in ((self._continuing, ()), (self._new, self._continuing.waiting)):
-            while kind.has_a_place and (request := kind.waiting.take_turn(skipped)):
+            while kind.has_a_place and (request := kind.waiting.take_next(skipped)):
                 self._decide(request, admitted=True)
 
     def _decide(self, request: _Request, *, admitted: bool) -> None:
@@ -261,13 +269,17 @@ class CallQueue:
         if request.decided.done():  # it has its decision, or its client has just left
             return
         request.decided.set_result(None)
-        request.is_late = admitted and self._is_late(request)
-        if admitted and not request.is_late:
+        request.misses_deadline = admitted and self._would_miss_deadline(request)
+        if admitted and not request.misses_deadline:
             request.is_running = True
             self._count_running(request, 1)
 
-    def _is_late(self, request: _Request) -> bool:
-        """A call that has begun is never late, even if its account's priority is taken."""
+    def _would_miss_deadline(self, request: _Request) -> bool:
+        """Whether the worker is overloaded and this new call cannot finish before its deadline.
+
+        It is always False for a request that continues a call, even if another request of the
+        account has the priority.
+        """
         now = asyncio.get_running_loop().time()
         return (
             request.deadline - now < self._call_time.needed_s(now)
@@ -285,7 +297,7 @@ class CallQueue:
                 timer.cancel()
         if not request.is_running:
             # Otherwise callers that name a short time could keep the worker overloaded for ever.
-            caller = None if request.is_late else request.account
+            caller = None if request.misses_deadline else request.account
             self.refusals.count(caller, self._kind_of(request).limit.short)
             raise Problem(
                 Code.BUSY,

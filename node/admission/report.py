@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 LATELY_S: Final = 15.0
 CALLERS: Final = 3
-"""A worker is overloaded if it has turned away this many different callers within LATELY_S. So the
-requests of one account never make it so."""
+"""A worker is overloaded if it has refused this many different callers within LATELY_S. So the
+requests of a single account cannot make it count as overloaded."""
 
 
 class AdmissionReport(Struct, frozen=True):
-    """The admission of one worker."""
+    """How many requests one worker runs, keeps waiting and has refused, and what it is short of."""
 
     short: Resource | None
-    """The resource for lack of which it is turning calls away; None unless it is overloaded."""
+    """The resource whose shortage makes the worker refuse calls; None unless it is overloaded."""
     running: int
     waiting: int
     turned_away: dict[Resource, int]
@@ -40,7 +40,7 @@ class Refusals:
         self._latest: OrderedDict[object, tuple[float, Resource]] = OrderedDict()
 
     def count(self, caller: object, short: Resource) -> None:
-        """Count a request that got no turn, or a connection that got no handshake.
+        """Count a request that was not admitted, or a connection that got no handshake.
 
         Without a `caller`, the refusal is no sign of overload.
         """

@@ -1,9 +1,9 @@
 """Handles `POST /v1/attempts`: charge the guess, evaluate it, answer.
 
 A node gives a share only for an attempt whose charge it has applied (I2). The answer depends only
-on the outcome of this node's own Charge command. Its grant names registration, era and sealed
-bytes. The peers are asked for shares while the command is proposed: they wait until they have
-applied it.
+on the outcome of this node's own Charge command. That outcome includes a copy of the registration's
+id, its era and its sealed data, which the evaluation uses. The peers are asked for shares while the
+command is proposed: they wait until they have applied it.
 
 `node.problems` has the table of what `charged` says in each case.
 """
@@ -47,9 +47,8 @@ if TYPE_CHECKING:
 MAX_ROUNDS: Final = 6
 """Charge commands in one request; another one is needed when the record has changed meanwhile."""
 MAX_ROUNDS_S: Final = 8.0
-"""No new command after this time. With the deadlines for command and shares, a request takes at
-most 24 s.
-"""
+"""A request proposes no further Charge command after this time. Together with the deadlines for the
+command and for the shares, this limits a request to 24 s."""
 
 
 @dataclass(slots=True)
@@ -61,12 +60,16 @@ class ChargeState:
 
 
 class Attempt:
-    """One request."""
+    """Handles one `POST /v1/attempts` request, which is one guess of the password."""
 
     def __init__(
         self, context: CallContext, caller: Caller, body: AttemptBody, sent_after_ns: int
     ) -> None:
-        """The client sent the request after `sent_after_ns` of this machine's monotonic clock."""
+        """Prepare to handle one attempt.
+
+        `sent_after_ns` is a time on this machine's monotonic clock before which the client cannot
+        have sent the request.
+        """
         self._sent_after_ns = sent_after_ns
         self._context = context
         self._caller = caller
@@ -113,7 +116,11 @@ class Attempt:
         )
 
     def _may_be_charged(self, record: Record) -> bool:
-        """Whether to ask the peers before the charge is applied; only the charge itself decides."""
+        """Whether the charge is likely to succeed, so that peers can be asked for shares early.
+
+        This is only a prediction. The outcome of the Charge command decides whether shares are
+        given.
+        """
         if record.active is None or self._not_recent:
             return False
         listed = self._attempt_id in record.attempts
@@ -148,7 +155,7 @@ class Attempt:
                 break
             if self._not_recent:
                 era = await self._era_without_new_guess(self._not_recent)
-            self._refuse_late_copy()
+            self._refuse_delayed_copy()
             result = await self._context.replica.propose(self._command(era))
             match result:
                 case NotAppended():
@@ -177,11 +184,12 @@ class Attempt:
             charged=self._so_far.charged,
         )
 
-    def _refuse_late_copy(self) -> None:
-        """Refuse a Charge that could count the attempt a second time (`cluster.host.late_copies`).
+    def _refuse_delayed_copy(self) -> None:
+        """Refuse a request that may be a delayed copy of an attempt that was already counted.
 
-        A Charge that cannot count in the record's present era is harmless, because it is stale in
-        any later one. It goes ahead, so that the client gets the real answer.
+        `cluster.host.late_copies` explains the risk. A Charge that cannot count in the record's
+        present era is harmless, because it is stale in any later era. Such a request is not
+        refused, so that the client gets the real answer.
         """
         replica = self._context.replica
         if not replica.may_be_late(self._record_id, self._attempt_id, self._sent_after_ns):
@@ -205,10 +213,12 @@ class Attempt:
         return self._context.replica.attributed(caller, charge, limit)
 
     async def _era_without_new_guess(self, reason: str) -> int:
-        """Refuse a new guess; else return an era in which the Charge cannot count.
+        """Refuse the attempt if it is a new guess; otherwise return the record's current era.
 
-        An old sign-in may still repeat a listed attempt, which may be the last guess. Within one
-        era, a listed attempt stays listed, a full list full, and a missing key missing.
+        This is for a caller whose sign-in is too old to guess. It may still repeat an attempt that
+        the record lists, which may be the last guess. The Charge cannot count in the returned era:
+        within one era, a listed attempt stays listed, a full list stays full, and a missing key
+        stays missing.
         """
         context, charged = self._context, self._so_far.charged
         record, _ = await context.replica.linearizable(self._record_id)

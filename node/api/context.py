@@ -35,7 +35,7 @@ class AkeKeys:
 
 @dataclass(frozen=True, slots=True)
 class CallContext:
-    """The parts of the node; `node.assembly` makes this once."""
+    """The parts of the node that request handlers use. `node.assembly` creates it once."""
 
     cluster: ClusterFile
     node_id: NodeId

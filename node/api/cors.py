@@ -26,7 +26,7 @@ _ANSWER: Final = {
 
 
 def is_preflight(request: web.BaseRequest) -> bool:
-    """A browser asks whether it may send a request."""
+    """Whether this is a CORS preflight, in which a browser asks if it may send a request."""
     return request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers
 
 

@@ -42,7 +42,10 @@ def _digest(token: str) -> bytes:
 
 
 class TenantEvents:
-    """Answers the calls of subscriptions; `is_current` tells whether the trail still grows."""
+    """Answers the requests in which a tenant's server reads the events of its accounts.
+
+    `is_current` returns whether new events still reach this node's audit trail.
+    """
 
     def __init__(
         self, trail: Trail, cluster: ClusterFile, record_key: bytes, is_current: Callable[[], bool]
@@ -103,7 +106,10 @@ class TenantEvents:
         return EventsAnswer(events, b64u_encode(self._tag(feed, data) + data), more, gaps)
 
     def _tag(self, feed: Feed, data: bytes) -> bytes:
-        """A checksum: a damaged cursor, or one of another vault or tenant, would skip events."""
+        """Return the checksum of a cursor.
+
+        Without it, a damaged cursor, or one of another vault or tenant, would skip events.
+        """
         key = b"cursor 1" + self._cluster_id.bytes + feed.tenant.encode()
         return hmac.digest(key, data, "sha256")[:_TAG_BYTES]
 

@@ -39,7 +39,7 @@ KINDS: Final[dict[type[msgspec.Struct], dict[str, object]]] = {
 REQUIRED: Final = {
     body: [each.name for each in fields if each.required] for body, fields in _FIELDS.items()
 }
-"""The fields of each body that have no default."""
+"""For each type of request body, the names of its required fields."""
 
 
 def _element(data: bytes) -> str | None:

@@ -1,9 +1,11 @@
-"""Finds the current era for a registration's start, if possible without a log entry (I7).
+"""Finds a record's current era when a registration starts, if possible without a log entry (I7).
 
-Three voters store an entry before it is committed. So if four vouch that they know of no end of the
-account's first era, that era had not ended when the start began, even if one of them lies. They
+An era is a period of a record's life; an accepted proof, for example, begins the next one. Three
+voters store an entry before it is committed. So if four nodes vouch that they know of no end of the
+account's first era, that era had not ended when the request began, even if one of them lies. They
 must all name the voters that this node knows, because replaced nodes hear of no later entry. In any
-other case a Barrier decides. The argument is in state-machine.md, A start without a Barrier.
+other case the node commits a Barrier, a command that changes nothing, and then reads the era. The
+argument is in state-machine.md, A start without a Barrier.
 """
 
 from __future__ import annotations
@@ -30,7 +32,9 @@ half of that time is usually applied before the end."""
 
 
 class EraCheck:
-    """The era of one start. Make it before the shares are asked for, and show it every answer.
+    """Finds the record's current era for one request that starts a registration.
+
+    Create it before asking for the shares, and pass every answer to `take`.
 
     Attributes:
         applied: the era in this node's own copy, which may be behind.
@@ -44,17 +48,17 @@ class EraCheck:
         self.applied = context.replica.view(record_id)[0].era
         self._voters = context.replica.vouch(record_id)
         self._needed = context.cluster.threshold + 1
-        able = [each for each in servers if context.exchange.carries_vouches(each.node_id)]
-        self._hoped_for = {each.node_id for each in able if self._voters is not None}
-        """The nodes that have vouched, or still may."""
+        self._hoped_for = {each.node_id for each in servers if self._voters is not None}
+        """The nodes that have confirmed the record's first era, or that may still do so."""
         self._vouchers: set[NodeId] = set()
         loop = asyncio.get_running_loop()
         self._vouched: asyncio.Future[None] = loop.create_future()
         self._hopeless: asyncio.Future[None] = loop.create_future()
         self._delay_s = 0.0
-        """How long the Barrier is held back, which is longer than the vouches usually take."""
+        """How long to wait for the nodes' confirmations before proposing a Barrier. This is longer
+        than they usually take."""
         if len(self._hoped_for) >= self._needed:
-            round_trip_s = sorted(each.rtt_ms for each in able)[self._needed - 1] / 1000
+            round_trip_s = sorted(each.rtt_ms for each in servers)[self._needed - 1] / 1000
             self._delay_s = min(MAX_BARRIER_DELAY_S, round_trip_s + context.hedge.after_s)
 
     def take(self, node: NodeId, answer: Answer) -> None:
@@ -72,8 +76,9 @@ class EraCheck:
     async def current(self, on_change: Callable[[int], None]) -> int:
         """An era that the record had at some moment since this object was made.
 
-        A late follower gets the entries that it lacks long before the Barrier's commit. So
-        `on_change` is told the applied era when the record first changes meanwhile.
+        A lagging follower gets its missing entries long before the Barrier is committed. So when
+        the record first changes during the wait, `on_change` is called with the era that this node
+        has applied.
 
         Raises:
             Problem: as `Replica.applied`.

@@ -36,13 +36,17 @@ ANSWER_S: Final = 40.0
 
 
 class Call(Struct, array_like=True, gc=False):
-    """A request. A client's text travels as bytes, because it need not be UTF-8."""
+    """A client's request, as one worker forwards it to another.
+
+    Text from the client travels as bytes, because it need not be UTF-8.
+    """
 
     method: str
     target: bytes
     """Path and query."""
     caller: Caller | bytes
-    """For a tenant's call its Authorization header, which only worker 0 can check."""
+    """The verified caller. For a call of a tenant's server it is the raw Authorization header,
+    because only worker 0 can check that."""
     body: bytes
     sent_after_ns: int
     """See `node.listeners.sent_after_ns`; all workers have the same monotonic clock."""
@@ -54,7 +58,8 @@ class _Refusal(Struct, array_like=True, gc=False):
     """The fields of a `Problem`."""
 
     code: Code
-    detail: str
+    cause: str
+    next_step: str
     charged: Charged
     guesses_remaining: int | None
     retry_after_s: int | None
@@ -115,5 +120,5 @@ class Forwarder:
 
 
 def charged_if_lost(operation: ApiOperation | None) -> Charged:
-    """What is known of a request that began and has no outcome: an attempt may be charged."""
+    """Return `charged` for a request whose outcome is unknown. Only an attempt can be charged."""
     return Charged.UNKNOWN if operation is not None and operation.name == "attempt" else Charged.NO

@@ -64,14 +64,15 @@ If a host got requests faster than it answers, all of them would time out. There
 across hosts, so a host that hangs holds up no other.
 """
 MAX_AGE_S: Final = 7 * 86_400
-"""Enough to repair a firewall after a holiday; blocking the URL does not keep a key for ever."""
+"""How long fetched keys stay trusted while their URL fails. This is long enough to repair a
+firewall after a holiday, but whoever blocks the URL cannot keep a key valid for ever."""
 _BUSY_STATUSES: Final = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 _MAC_BYTES: Final = 32
 _TIME: Final = struct.Struct(">d")
 
 
 class Failure(NamedTuple):
-    """Why a URL gives no usable key, as the rest of a sentence about the URL."""
+    """Why a URL gives no usable key. Its text completes a sentence that begins with the URL."""
 
     cause: str
     """Any caller may read this, so it has no address and no text from the server."""
@@ -93,7 +94,8 @@ class FetchError(Exception):
         self, cause: str, *, needs_repair: bool, detail: str = "", pause_s: float = 0.0
     ) -> None:
         self.pause_s = min(pause_s, REFRESH_S)
-        """The issuer's `Retry-After`. Its limit keeps a new signing key from waiting for long."""
+        """The pause that the issuer's `Retry-After` asks for. It is capped, so that the node still
+        learns of a new signing key soon."""
         self.failure = Failure(cause, needs_repair, detail)
         super().__init__(self.failure.text)
 
@@ -171,7 +173,7 @@ class _SavedSet:
 
 
 class Fetched(NamedTuple):
-    """What is known of one URL."""
+    """The keys last fetched from an issuer's URL, their time, and the latest failure if any."""
 
     keys: tuple[TokenKey, ...] = ()
     at: float = -math.inf
@@ -203,16 +205,20 @@ class KeySet:
         return self.fetched.trusted(self._clock())
 
     def is_fresh(self, since: float) -> bool:
-        """Whether the issuer has just answered, and not before `since`.
+        """Whether the last fetch succeeded, within the last PAUSE_S and not before `since`.
 
-        If so, a key that was in use at `since` and is missing here is not one of the issuer's keys.
+        If so, the keys are current: a key that signed a token at `since` and is missing here does
+        not belong to the issuer.
         """
         failure, at = self.fetched.failure, self.fetched.at
         return not failure and at >= since and abs(self._clock() - at) < PAUSE_S
 
 
 class KeySetCopies:
-    """The key sets of one worker; `refresh` leads to `KeySets.refresh`."""
+    """One worker's copies of the fetched key sets.
+
+    The `refresh` callback asks the node's `KeySets` to fetch a URL early.
+    """
 
     def __init__(
         self, refresh: Callable[[KeySetUrl], None], clock: Callable[[], float] = time.time
@@ -223,7 +229,7 @@ class KeySetCopies:
         """Changed in place, so that `Tokens` sees a reload."""
 
     def adopt(self, tenants: Sequence[Tenant]) -> None:
-        """Follow these tenants; a URL that stays keeps what it has."""
+        """Keep a key set for each URL of these tenants. A known URL keeps its keys."""
         for url in self.by_url.keys() - _urls(tenants):
             del self.by_url[url]
         for url in _urls(tenants) - self.by_url.keys():
@@ -376,7 +382,10 @@ class _Limiter:
 
 
 class KeySets:
-    """Fetches the keys of all tenants; `folder` is the data directory, `clock` the wall clock."""
+    """Fetches the keys that verify tokens, for all tenants that publish theirs at a URL.
+
+    `folder` is the data directory, and `clock` is the wall clock.
+    """
 
     def __init__(
         self,
@@ -390,7 +399,8 @@ class KeySets:
         self._supervisor = supervisor
         self._report: list[TenantLine] | None = None
         self._expiry = math.inf
-        """When the next keys in that report become too old."""
+        """The next time at which keys in the cached report expire, so that it must be made
+        again."""
 
         def changed(url: KeySetUrl, fetched: Fetched) -> None:
             self._report = None
@@ -407,7 +417,7 @@ class KeySets:
         self.by_url: dict[KeySetUrl, _Fetcher] = {}
 
     def adopt(self, tenants: Sequence[Tenant]) -> None:
-        """Follow these tenants, and fetch their keys; a URL that stays keeps what it has."""
+        """Fetch the keys of these tenants from now on. A known URL keeps its keys."""
         self._tenants, self._report = tenants, None
         wanted = _urls(tenants)
         for url in self.by_url.keys() - wanted:
@@ -439,7 +449,10 @@ class KeySets:
         self.adopt(())
 
     def report(self) -> list[TenantLine]:
-        """One line for each name. The node asks several times a second, so the lines are kept."""
+        """Return the state of each tenant's keys, with one entry for each tenant name.
+
+        The result is cached, because the node asks for it several times a second.
+        """
         now = self._clock()
         if self._report is None or now >= self._expiry:
             ends = (each.fetched.at + MAX_AGE_S for each in self.by_url.values())

@@ -1,8 +1,8 @@
-"""The ends of the messages that refuse a token: who must act, and how (docs/apps/tokens.md).
+"""The advice at the end of a token's refusal: who must act, and how (docs/apps/tokens.md).
 
-"The app" includes its server and its issuer of tokens. The SDKs append their own advice to a
-refusal unless its detail contains that advice, and released SDKs cannot be changed. So where a new
-token is no remedy, the detail says so in the words of the SDKs.
+"The app" includes its server and its issuer of tokens. SDKs up to 0.10.0 append their own advice
+to a refusal unless its detail contains that advice. So where a new token is no remedy, the detail
+says so in the words of those SDKs.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ APP_RENEWS: Final = f"the app must {FRESH_TOKEN}"
 
 
 def repair(actor: Actor, step: str, useless: str = FRESH_TOKEN) -> str:
-    """The next step for a mistake that the issuer's next token would have too."""
+    """Return the advice for a mistake that a new token from the same issuer would not fix."""
     return f"the {actor} must {step}. Until then, it does not help to {useless}"
 
 

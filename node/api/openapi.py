@@ -95,7 +95,11 @@ def _answers() -> dict[str, Schema]:
 
 
 def _adapt_for_generators(schema: Schema) -> None:
-    """Generators take a field with a default as always present, and need the type of an enum."""
+    """Change a field's schema in place, so that code generators read it correctly.
+
+    It removes a default of null, because generators take a field with a default as always present.
+    It also gives an enum its type, which they need.
+    """
     if schema.get("default") is None:
         schema.pop("default", None)
     if "enum" in schema:
@@ -119,6 +123,7 @@ def _problem() -> Schema:
                 "description": "whether this request charged the attempt",
             },
             "guesses_remaining": {"type": "integer", "minimum": 0},
+            "check": {"type": "string", "description": "the part of the token that was refused"},
             "overloaded": {
                 "type": "boolean",
                 "description": "the request was turned away because the vault has too many calls",

@@ -44,6 +44,7 @@ class ApiOperation:
 
 _RESTORE: Final = frozenset({Scope.RESTORE})
 _MANAGE: Final = frozenset({Scope.MANAGE})
+_UNDO: Final = frozenset({Scope.UNDO})
 
 OPERATIONS: Final = (
     ApiOperation(
@@ -150,26 +151,43 @@ OPERATIONS: Final = (
         "/v1/record",
         "Read the state of the account.",
         api.RecordAnswer,
-        scopes=_RESTORE | _MANAGE,
+        scopes=_RESTORE | _MANAGE | _UNDO,
         options=("pins",),
         description="This read costs no guess. `state` is `none`, `active`, `exhausted` or"
         " `locked`. `registration_id` and `content` belong to the active registration,"
         " and are absent if there is none. No `content` is returned while the node's"
         " HSM is unavailable. `guesses_remaining` is 0 in the states `exhausted` and"
-        " `locked`, and absent in `none`.",
+        " `locked`, and absent in `none`. Only a token with `vault:undo` gets `undone`, which says"
+        " whether an undo has brought the active key back, and `deleted`, if a deletion can be"
+        " undone.",
     ),
     ApiOperation(
         "deleteRecord",
         "DELETE",
         "/v1/record",
-        "Erase the record. The vault remembers its era.",
+        "Delete the key. The tenant's backend can undo that for a week, unless it is final.",
         api.DeletionAnswer,
         (Code.SIGN_IN_REQUIRED, Code.STALE),
         _MANAGE,
         query=("era",),
-        options=("reason",),
-        description="`era` is that of a fresh `GET /v1/record`. If nothing is left to erase, the"
-        " call succeeds with any era, so it may be repeated.",
+        options=("reason", "final"),
+        description="`era` is that of a fresh `GET /v1/record`. If nothing is left to delete, the"
+        " call succeeds with any era, so it may be repeated. `final=true` erases the key at once,"
+        " and also a key that was deleted earlier. A deletion is final too if it has"
+        " `reason=moved`, if the key has no guess left, or if the vault is below level 6.",
+    ),
+    ApiOperation(
+        "undoDeletion",
+        "POST",
+        "/v1/record/undo",
+        "Bring a deleted key back with the guesses that it had; safe to repeat.",
+        api.UndoAnswer,
+        (Code.STALE, Code.CONFLICT, Code.NOT_REGISTERED),
+        _UNDO,
+        api.UndoBody,
+        description="Take `era` and `deleted.registration_id` from a fresh `GET /v1/record`."
+        " `conflict` means that the account has a newer key, and `not-registered` that the"
+        " deleted key is gone. An undo drops a pending registration.",
     ),
     ApiOperation(
         "readEvents",

@@ -25,7 +25,7 @@ def continues_a_call(
     match body:
         case AttemptBody():
             return identifiers.attempt_id(record_id, body.ke1) in record.attempts
-        case ProofBody():  # only the signature counts: the proof may be late, or this node behind
+        case ProofBody():  # only the signature counts: its era may be over, or this node may lag
             attempt_id = identifiers.attempt_id(record_id, body.ke1)
             return record.active is not None and is_signed(context, record.active, attempt_id, body)
         case RegistrationStartBody():

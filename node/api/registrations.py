@@ -61,8 +61,8 @@ if TYPE_CHECKING:
     from quorumvault_engines.api import ActivationBody, RegistrationBody, RegistrationStartBody
 
 CONFIRM_S: Final = 1.0
-"""How long a node waits for another node's commands before it proposes its own. After 1.5 s, the
-client would ask a further node."""
+"""How long a confirming node waits for another node to commit the registration, before it proposes
+the commands itself. After 1.5 s, the client would ask a further node."""
 
 
 async def start(
@@ -104,7 +104,11 @@ def _signed(context: CallContext, own: RegistrationShare) -> SignedShare:
 async def _shares_in_current_era(
     context: CallContext, record_id: bytes, body: RegistrationStartBody
 ) -> tuple[int, dict[int, RegistrationShare]]:
-    """Ask for shares in the applied era while that is checked, and again if it is outdated."""
+    """Return the record's current era, and the shares for a registration in that era.
+
+    The shares are requested at once, for the era that this node has applied. If the check of that
+    era finds a newer one, they are requested again.
+    """
     servers = context.share_servers(record_id)
     check = EraCheck(context, record_id, servers)
     era = check.applied
@@ -219,10 +223,11 @@ def _included_activation(
 async def _confirm(
     context: CallContext, record_id: bytes, registration_id: bytes, era: int
 ) -> RegistrationAnswer | None:
-    """The answer from this node's own copy, if that soon shows the registration as active.
+    """Wait briefly for the registration to become active on this node, and answer if it does.
 
-    This needs no Barrier (I7): the signature left the client together with this request, so such a
-    state is newer than the request. Any other state may be old, and is no reason to refuse.
+    This needs no Barrier (I7): the client sent the activation's signature together with this
+    request, so a state in which the registration is active is newer than the request. Any other
+    state may be outdated, so the result is then None instead of a refusal.
     """
     replica = context.replica
     await replica.wait_for_end_of_era(record_id, era, CONFIRM_S)
@@ -242,7 +247,11 @@ async def _confirm(
 
 
 def _may_activate(context: CallContext, register: Register, registration_id: bytes) -> bool:
-    """False if a key is active, or if another node has stored other data under this id."""
+    """Whether the activation that came with a PUT may be proposed.
+
+    It may not if the account has an active key, or if another node has stored other data under this
+    registration id.
+    """
     record, _ = context.replica.view(register.record_id)
     pending = record.pending
     return record.active is None and (
@@ -277,7 +286,7 @@ async def _store_and_activate(
 
 
 async def _stored(context: CallContext, record_id: bytes, applied: Applied) -> RegistrationAnswer:
-    """The answer that follows from the outcome of a Register."""
+    """Turn the outcome of a Register command into the client's answer, or raise Problem."""
     outcome = applied.outcome
     if not isinstance(outcome, RegisterOutcome):
         raise TypeError(f"Register was answered by {type(outcome).__name__}")

@@ -12,6 +12,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 from cluster.api import Applied, NotAppended, ProposalResult, Unknown
+from cluster.levels import UNDO_LEVEL
 from cluster.state_machine.commands import (
     Activate,
     Attributable,
@@ -20,18 +21,20 @@ from cluster.state_machine.commands import (
     BarrierOutcome,
     ChargeOutcome,
     Command,
+    Delete,
+    Hide,
     OutcomeStatus,
     Owner,
     SignIn,
     unwrapped,
 )
 from cluster.state_machine.outbox import Asker
-from cluster.state_machine.record import Rules
+from cluster.state_machine.record import HiddenRecord, Rules
 from cluster.types import AttemptId, Index, NodeId, RecordId, ShardId
 from node.admission.queue import waited_for_log
 from node.problems import Charged, Code, Problem
 from quorumvault_engines.api import Receipt
-from quorumvault_engines.identifiers import account_hash, account_key, shard_of
+from quorumvault_engines.identifiers import account_hash, account_key, is_test_account, shard_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -46,11 +49,11 @@ if TYPE_CHECKING:
 PROPOSE_S: Final = 8.0
 """The proposer's deadline (`cluster.limits.PROPOSER_DEADLINE_S`); an election takes less."""
 BUSY: Final = "busy"
-"""A reason of NotAppended: too many proposals are running."""
+"""The `reason` in a NotAppended result when too many proposals are running."""
 DRAINING: Final = "draining"
-"""A reason of NotAppended: this node is shutting down."""
+"""The `reason` in a NotAppended result when this node is shutting down."""
 DISK_FULL: Final = "disk-full"
-"""A reason of NotAppended: this node has no room for log entries."""
+"""The `reason` in a NotAppended result when this node has no room for log entries."""
 
 
 class Replica:
@@ -67,7 +70,10 @@ class Replica:
         """`count` is called with the result of every command; `clock` returns Unix time."""
         self.clock = clock
         self._account_key = cache(partial(account_key, record_key, cluster.cluster_id))
-        self._absent = Rules(cluster.cluster_id, cluster.limit, cluster.epoch).absent()
+        self.rules = Rules(
+            cluster.cluster_id, cluster.limit, cluster.epoch, cluster.undo_s, cluster.restored_at
+        )
+        self._absent = self.rules.absent()
         self._host = host
         self._cluster_id = cluster.cluster_id
         self._epoch = cluster.epoch
@@ -87,33 +93,58 @@ class Replica:
         return record or self._absent, index
 
     def vouch(self, record_id: bytes) -> tuple[NodeId, ...] | None:
-        """See `Host.vouch`."""
+        """Return the shard's voters if this node can confirm that the account never had a key.
+
+        Otherwise return None.
+        """
         return self._host.vouch(RecordId(record_id))
 
     def may_be_late(self, record_id: bytes, attempt_id: bytes, sent_after_ns: int) -> bool:
-        """Whether the request may have been sent in an era that counted the attempt and ended."""
+        """Whether the request may be a delayed copy of an attempt that a past era has counted."""
         return self._host.may_be_late(RecordId(record_id), AttemptId(attempt_id), sent_after_ns)
 
     def attributed(
         self, caller: Caller, command: Attributable, sign_in: SignIn | None = None
     ) -> Command:
-        """The command with its caller and the time. The token's facts stay in this node."""
+        """Return the command together with its account and the current time.
+
+        The details of the token are not replicated. Only this node's Raft host gets them, for the
+        audit trail.
+        """
         owner = Owner(caller.tenant, account_hash(self._account_key(caller.tenant), caller.sub))
         attributed = Attributed(command, int(self.clock() * 1000), owner, sign_in)
-        asker = Asker(caller.issuer, caller.token_digest, caller.auth_time, caller.request_id)
-        self._host.expect(attributed, asker)
+        token = caller.issuer, caller.token_digest, caller.auth_time
+        is_test = is_test_account(caller.tenant, caller.sub)
+        self._host.expect(attributed, Asker(*token, caller.request_id, is_test))
         return attributed
+
+    async def ordinary_deletion(self, record_id: bytes, era: int) -> Hide | Delete:
+        """The command for a deletion that need not be final (deletion.md, Serving a deletion)."""
+        if self._host.level() < UNDO_LEVEL:
+            # Other nodes may be finalized already, and a Delete would erase a key that they hid.
+            record, _ = self.view(record_id)
+            if record.era < era:
+                record, _ = await self.linearizable(record_id)
+            if not isinstance(record, HiddenRecord):
+                return Delete(record_id, era)
+        return Hide(record_id, era, self._host.median_time_ms() or int(self.clock() * 1000))
 
     def share_servers(self, record_id: bytes) -> list[ShareServer]:
         """The nodes that can give shares for the record: one for each seat, the best first."""
         return self._host.share_servers(self.shard(record_id))
 
     def add_waiting(self, record_id: bytes, peer: NodeId) -> None:
-        """See `Host.add_waiting`."""
+        """Record that a peer waits for the record's latest command to be committed.
+
+        The leader then sends that peer the entry and its commit at once.
+        """
         self._host.add_waiting(RecordId(record_id), peer)
 
     def watch(self, record_id: bytes, callback: Callable[[], None]) -> Callable[[], None]:
-        """See `Host.watch`. An exception in the callback ends the node."""
+        """Call `callback` whenever the record changes or its ledger row becomes durable.
+
+        Returns a function that removes the callback. An exception in the callback ends the node.
+        """
         return self._host.watch(RecordId(record_id), callback)
 
     def nodes_heard(self) -> int:
@@ -127,7 +158,7 @@ class Replica:
     async def propose_together(
         self, commands: Sequence[Command], shard: ShardId | None = None
     ) -> list[ProposalResult]:
-        """Propose commands in one turn of the host, and wait for all their results.
+        """Propose commands in one turn of the Raft host, and wait for all their results.
 
         They usually share a commit. But each may fail alone, and their order is not guaranteed.
         """
@@ -169,7 +200,7 @@ class Replica:
             waited_for_log(loop.time() - began)
 
     async def applied(self, command: Command, shard: ShardId | None = None) -> Applied:
-        """Propose a command that charges nothing and is safe to repeat.
+        """Propose a command and return its result. It must charge no guess and be safe to repeat.
 
         Raises:
             Problem: 503 or 429, with `charged: no`. After a 503 the command may take effect.
@@ -188,7 +219,7 @@ class Replica:
         return self.view(record_id)
 
     def receipt(self, shard: ShardId, index: Index, version: int) -> Receipt:
-        """The receipt, by which the client notices a rollback."""
+        """Return the receipt for an answer, by which the client can detect a rollback."""
         return Receipt(
             cluster_id=self._cluster_id,
             shard=shard,
@@ -218,10 +249,11 @@ def require_applied(command: Command, result: ProposalResult) -> Applied:
 
 
 def _refusal_in_doubt(command: Command, result: Applied) -> bool:
-    """Whether this copy of the command was refused, but another one may change the record.
+    """Whether the command was refused, but a duplicate of it in the log may still take effect.
 
-    An earlier copy may be hidden in a snapshot. A later copy is sure to be refused only if its era
-    is over, and an activation names no era.
+    A command can be sent to the leader more than once. An earlier duplicate may be hidden in a
+    snapshot that this node has installed. A later duplicate is certain to be refused only if the
+    command's era is over, and an activation names no era.
     """
     outcome = result.outcome
     if isinstance(command, Barrier) or isinstance(outcome, BarrierOutcome):
@@ -235,7 +267,10 @@ def _refusal_in_doubt(command: Command, result: Applied) -> bool:
 
 
 def charged_by(result: Applied, outcome: ChargeOutcome) -> Charged:
-    """Whether this proposal charged the attempt (the table in node.problems)."""
+    """Return whether this proposal charged the attempt: yes, no or unknown.
+
+    `node.problems` explains each case.
+    """
     if outcome.status is OutcomeStatus.DONE:
         return Charged.YES
     if result.jumped:

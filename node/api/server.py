@@ -2,9 +2,9 @@
 
 It uses aiohttp's low-level server and finds the operation by the raw path, so that an id is exactly
 what the client sent. Every request passes the same steps: size, draining, body, token, the
-account's rate, fields, its turn, operation. Every failure becomes one problem and one log line.
-The log has nothing that a client sent, except the request id (I11). With several workers, the
-steps after the token run in the worker that has the account's shard.
+account's rate, fields, admission, operation. Every failure becomes one problem and one log line.
+The log has nothing that a client sent, except the request id (I11). With several workers, the steps
+after the token run in the worker that has the account's shard.
 """
 
 from __future__ import annotations
@@ -83,9 +83,10 @@ _HANDLERS: Final[dict[str, Callable[..., Awaitable[Struct]]]] = {
     "prove": proofs.prove,
     "getRecord": records.read,
     "deleteRecord": records.delete,
+    "undoDeletion": records.undo,
 }
-"""All operations but the attempt and the era. Arguments: context, caller, and the path id, body and
-query if the operation has them."""
+"""The handler of each operation that a user's token calls, except the attempt. A handler gets the
+context and the caller, and then the path's id, the body and the query if the operation has them."""
 
 
 class Api:
@@ -217,13 +218,18 @@ class Api:
         return Problem(Code.INTERNAL, detail, charged=charged_if_lost(operation))
 
     def _preflight(self, request: web.BaseRequest) -> bytes:
-        """Answered even by a draining node, so that the page can read the 503 that follows."""
+        """Answer a browser's CORS preflight request, or refuse it if its origin is not allowed.
+
+        Even a draining node answers it, so that the page can read the 503 that follows.
+        """
         if request.headers.get("Origin") not in self._origins:
-            raise Problem(Code.FORBIDDEN, "Origin: is not allowed; add it to clients.origins")
+            raise Problem(
+                Code.FORBIDDEN, "Origin: is not allowed", next_step="add it to clients.origins"
+            )
         return b"{}"
 
     def _document(self, method: str, path: str, query: str) -> bytes:
-        """A document that needs no token; otherwise 404 or 405."""
+        """Return the document at a path that needs no token, or raise Problem (404 or 405)."""
         if method == "GET" and path in self._documents:
             decode_query(query, [])
             if path == "/v1/vault" and self._queue.refusals.short():
@@ -266,7 +272,10 @@ class Api:
     def _counting_source(
         self, request: web.BaseRequest, operation: ApiOperation, caller: Caller
     ) -> Iterator[None]:
-        """Count an accepted proof, or a guess unless it is certain that nothing was charged."""
+        """Count a guess or an accepted proof under the address from which the request came.
+
+        A guess is left out only if it is certain that nothing was charged.
+        """
         counts, is_proof = operation.name == "attempt", operation.name == "prove"
         try:
             yield
@@ -281,7 +290,11 @@ class Api:
                 self.guess_sources.count(caller.tenant, address, is_proof=is_proof)
 
     def _check_pins(self, pins: object) -> None:
-        """Tell a client that has skipped `GET /v1/vault` what that would have warned it of."""
+        """Refuse a request with `pins` if they are wrong, or if the worker is overloaded.
+
+        The pins are a digest of what the client expects of the vault. A client that sends them has
+        skipped `GET /v1/vault`, which would have shown it both problems.
+        """
         if pins is None:
             return
         if pins != self._pins:
@@ -306,14 +319,14 @@ class Api:
         continues = partial(continues_a_call, self._context, record_id, fields, self._shares)
         places = REGISTRATION_PLACES if operation.name == "startRegistration" else 1
         left_s = call.deadline - time.monotonic()
-        async with self._queue.turn(caller.tenant, record_id, continues, places, left_s):
+        async with self._queue.admitted(caller.tenant, record_id, continues, places, left_s):
             self._intake.check()  # a drain may have begun while the request waited
             if operation.name == "attempt":
                 attempt = Attempt(self._context, caller, arguments[0], call.sent_after_ns)
                 return encode(await self._counted(caller.tenant, attempt.answer()))
             answer = await _HANDLERS[operation.name](self._context, caller, *arguments, **named)
             if operation.name == "prove":
-                self._context.metrics.tenant_proofs.labels(caller.tenant).inc()
+                self._context.metrics.proof(caller.tenant)
             return encode(answer)
 
     async def _answer_tenant(
@@ -339,7 +352,10 @@ class Api:
             return encode(await self._events.answer(operation, tenant, query))
 
     async def _counted(self, tenant: str, attempt: Awaitable[Struct]) -> Struct:
-        """Count an attempt however it ends: a guesser must not hide by hanging up."""
+        """Await an attempt, and count it in the tenant's metrics however it ends.
+
+        Otherwise an attacker could hide guesses by disconnecting.
+        """
         charged = Charged.UNKNOWN
         try:
             answer = await attempt
@@ -407,6 +423,7 @@ class Api:
         status, code = 200, "ok"
         if problem is not None:
             status, code = problem.status, str(problem.code)
+            self.guess_sources.count_refusal(caller_address(request.remote) or "unknown", code)
             body = problem.body()
             headers |= problem.headers()
             headers["Content-Type"] = PROBLEM_CONTENT_TYPE
@@ -430,7 +447,11 @@ class Api:
 
 
 def split_path(path: str) -> tuple[str, ...]:
-    """The path as in the table of operations; if it has an id, also the id's name and text."""
+    """Split a request's path into its route and the id that it contains, if any.
+
+    For `/v1/attempts/abc/proof`, the result is `("/v1/attempts/{attempt_id}/proof", "attempt_id",
+    "abc")`. For a path without an id, it is `(path,)`.
+    """
     found = _PATH_WITH_ID.fullmatch(path)
     if found is None:
         return (path,)
@@ -445,14 +466,18 @@ def _check_size(request: web.BaseRequest, limit: int) -> None:
 
 
 class _SlowBody(Problem):
-    """It is not counted as `busy`, because a caller without a token could then raise ErrorsHigh."""
+    """The problem for a request whose body does not arrive in time.
+
+    The metrics do not count it as `busy`, because a caller without a token could then trigger the
+    alert ErrorsHigh.
+    """
 
 
 def _refusal(problem: Problem | None) -> dict[str, str]:
     """Why a token was refused, for the log. The text never has the value of a claim (I11)."""
     if problem is None or problem.code not in (Code.TOKEN, Code.FORBIDDEN):
         return {}
-    return {"reason": problem.detail.partition("; ")[0]}
+    return {"reason": problem.cause}
 
 
 def _too_large(limit: int) -> Problem:

@@ -26,7 +26,9 @@ def why_not_recent(caller: Caller, now: float) -> str | None:
 
 
 def require_recent(context: CallContext, caller: Caller) -> None:
-    """Check the sign-in for a late proof, or for a call that replaces or deletes the key.
+    """Refuse the caller unless the user has signed in recently enough.
+
+    This applies to a proof whose era has passed, and to calls that replace or delete the key.
 
     Raises:
         Problem: 401 sign-in-required.
@@ -36,7 +38,7 @@ def require_recent(context: CallContext, caller: Caller) -> None:
         raise refusal(context, caller, reason)
 
 
-def explain(caller: Caller, reason: str) -> str:
+def explain(caller: Caller, reason: str) -> tuple[str, str]:
     """Return the cause and the next step for a key of SIGN_IN_REASONS."""
     # An issuer that keeps the session may give the new sign-in to a stolen refresh token too.
     step = f"the user must sign out at the issuer, then {NEW_SIGN_IN}"
@@ -46,7 +48,7 @@ def explain(caller: Caller, reason: str) -> str:
         )
         step = repair("app", ask, useless=NEW_SIGN_IN)
     cause = SIGN_IN_REASONS[reason].format(limits=caller.limits)
-    return f"{caller.auth_time_claim}: {cause}; {step}"
+    return f"{caller.auth_time_claim}: {cause}", step
 
 
 def refusal(
@@ -56,11 +58,14 @@ def refusal(
     charged: Charged = Charged.NO,
     guesses_remaining: int | None = None,
 ) -> Problem:
-    """Count a refusal, and return its problem."""
+    """Count a refused sign-in in the metrics, and return the problem that asks for a new one."""
     context.metrics.tenant_sign_in_refusals.labels(caller.tenant, reason).inc()
+    cause, step = explain(caller, reason)
     return Problem(
         Code.SIGN_IN_REQUIRED,
-        explain(caller, reason),
+        cause,
+        next_step=step,
         charged=charged,
         guesses_remaining=guesses_remaining,
+        claim=caller.auth_time_claim,
     )

@@ -21,6 +21,7 @@ from node.config.public_keys import ALGORITHMS, RSA_ALGORITHMS, algorithm_named
 from node.config.tenants import MAX_TOKEN_BYTES, KeySetUrl, SignInLimits
 from node.problems import Code, Problem
 from quorumvault_engines._engines import enc_sha256
+from quorumvault_engines.identifiers import is_probe
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -37,9 +38,11 @@ AUTH_TIME_LEEWAY_S: Final = 5
 """How far `auth_time` may be after both the clock and `iat`; an issuer has several servers."""
 MAX_SUB_BYTES: Final = 255
 MAX_CACHED: Final = 8192
-"""Verified tokens, about 1 KiB each; a recovery sends its token twice."""
+"""The most verified tokens that are cached, at about 1 KiB each. The cache helps because a recovery
+sends its token twice."""
 MAX_MISSES: Final = 1024
-"""Unknown key ids. Forgetting one only delays its 401 until the next fetch."""
+"""The most unknown key ids that are remembered. If one is forgotten, its tokens merely get their
+401 only after the next fetch of the keys."""
 PRIMARY_DEVICE: Final = "primary"
 REPAIR_RETRY_AFTER_S: Final = 300
 """The Retry-After if a key set needs repair. It exceeds the usual time limit of a call, so that an
@@ -60,6 +63,7 @@ class Scope(StrEnum):
 
     RESTORE = "vault:restore"
     MANAGE = "vault:manage"
+    UNDO = "vault:undo"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,8 +81,9 @@ class Caller:
     auth_time_claim: str = "auth_time"
     issuer: str = ""
     token_digest: str = ""
+    is_probe: bool = False
     request_id: str = ""
-    """Of the present request. It is no part of the token, so nobody vouches for it."""
+    """The id of the present request. It is not part of the token, so it is not verified."""
 
 
 def _by_issuer(tenants: Sequence[Tenant]) -> dict[str, list[Tenant]]:
@@ -90,16 +95,19 @@ def _by_issuer(tenants: Sequence[Tenant]) -> dict[str, list[Tenant]]:
 
 
 def _signed_part(token: str) -> str:
-    """The header and the claims. Whoever has a token can often respell its signature."""
+    """Return the token without its signature.
+
+    Whoever has a token can often write its signature in another valid form.
+    """
     return token.rpartition(".")[0]
 
 
 def _refused(claim: str, cause: str, step: str, error: str | None = "invalid_token") -> Problem:
-    return Problem(Code.TOKEN, f"{claim}: {cause}; {step}", bearer_error=error, claim=claim)
+    return Problem(Code.TOKEN, f"{claim}: {cause}", next_step=step, bearer_error=error, claim=claim)
 
 
 def _forbidden(claim: str, cause: str, step: str) -> Problem:
-    return Problem(Code.FORBIDDEN, f"{claim}: {cause}; {step}", claim=claim)
+    return Problem(Code.FORBIDDEN, f"{claim}: {cause}", next_step=step, claim=claim)
 
 
 class Tokens:
@@ -157,9 +165,16 @@ class Tokens:
         caller, tenant = self._identified(_bearer(authorization))
         if not allowed & caller.scopes:
             names = _scope_names(tenant.claims)
-            wanted = " or ".join(sorted({names[scope] for scope in allowed}))
+            usual = allowed - {Scope.UNDO}  # An app must not be told to ask for that scope.
+            wanted = " or ".join(sorted({names[scope] for scope in usual or allowed}))
             claim = ".".join(tenant.claims.scope) or "scope"
-            step = renew_or_repair("check scope_claim, restore_scope and manage_scope")
+            if usual:
+                step = renew_or_repair("check scope_claim, restore_scope and manage_scope")
+            elif tenant.allow_undo:
+                step = repair("app", "have its backend sign a token with that scope")
+            else:
+                wanted += ", from an issuer that may undo deletions"
+                step = repair("operator", "set allow_undo in the table of the backend's key")
             self._on_result(tenant.name, claim)
             raise _forbidden(claim, f"this call needs {wanted}", step)
         self._on_result(tenant.name, "accepted")
@@ -191,7 +206,10 @@ class Tokens:
         return self._key_sets[keys].keys if isinstance(keys, KeySetUrl) else keys
 
     def _keys_of_issuer(self, tenants: Sequence[Tenant]) -> list[tuple[Tenant, TokenKey]]:
-        """If a fetched set and another table give one key two algorithms, the first one counts."""
+        """Return the keys of one issuer, each with its `[[tenants]]` table.
+
+        If two tables give the same key different algorithms, only the first one is used.
+        """
         found: list[tuple[Tenant, TokenKey]] = []
         for tenant in tenants:
             found += [
@@ -224,15 +242,16 @@ class Tokens:
             limits=tenant.limits,
             issuer=str(claims["iss"]),
             token_digest=self._digest(tenant.name, _signed_part(token)).hex(),
+            is_probe=is_probe(tenant.name, sub, claims),
             auth_time=auth_time,
             auth_time_claim=".".join(rules.auth_time),
-            scopes=_scopes(claims, rules),
+            scopes=_scopes(claims, rules) - (set() if tenant.allow_undo else {Scope.UNDO}),
             expires=expires,
             record_id=self._record_id(tenant.name, sub),
         )
 
     def _parsed(self, token: str) -> tuple[dict[str, Any], list[Tenant]]:
-        """The parts of a token, which are not verified yet, and the tables of its issuer."""
+        """Return the unverified parts of a token, and the `[[tenants]]` tables of its issuer."""
         try:
             # PyJWT only parses. This module checks the claims, so that each has its own error.
             parsed = jwt.decode_complete(token, options={"verify_signature": False})
@@ -252,7 +271,7 @@ class Tokens:
     def _signer(
         self, token: str, parsed: dict[str, Any], tenants: list[Tenant]
     ) -> tuple[Tenant, TokenKey]:
-        """The table and the key that verify the token's signature."""
+        """Verify the token's signature, and return the matching `[[tenants]]` table and key."""
         header = parsed["header"]
         kid = header.get("kid")
         _check_size(token, tenants[0].claims.max_token_bytes)  # equal in all tables of an issuer
@@ -279,9 +298,10 @@ class Tokens:
     def _look_for_new_keys(
         self, tenants: Sequence[Tenant], kid: str | None, *, knows_kid: bool
     ) -> None:
-        """Raise 503 if the issuer may have a new key: at a 401 an app may sign its user out.
+        """Ask for the issuer's keys to be fetched again, and raise 503 if it may have a new key.
 
-        Few issuers use a `kid` again, so a known one gets its 401 while the URL is failing.
+        A 401 would be worse, because an app may then sign its user out. Few issuers reuse a `kid`,
+        so a token with a known `kid` gets no 503 while the URL is failing.
         """
         sets = [self._key_sets[each.keys] for each in tenants if isinstance(each.keys, KeySetUrl)]
         if not sets:
@@ -299,7 +319,10 @@ class Tokens:
             raise _key_is_missing(min(unsure, key=lambda each: bool(each and each.needs_repair)))
 
     def _first_miss(self, issuers: tuple[str, ...], kid: str | None) -> float:
-        """When a token first named this unknown key, which may be newer than any earlier fetch."""
+        """Return when a token first named this unknown key id.
+
+        A fetch from before that time cannot show that the issuer lacks the key, which may be newer.
+        """
         name, now = hash((issuers, kid)), self._clock()
         first = self._first_misses[name] = min(self._first_misses.get(name, now), now)
         while len(self._first_misses) > MAX_MISSES:
@@ -371,7 +394,8 @@ def _key_is_missing(failure: Failure | None) -> Problem:
         step = "the operator must correct this before another try can succeed"
     return Problem(
         Code.ISSUER_UNAVAILABLE,
-        f"kid: this node does not have that key, and {cause}; nothing was charged; {step}",
+        f"kid: this node does not have that key, and {cause}; nothing was charged",
+        next_step=step,
         retry_after_s=REPAIR_RETRY_AFTER_S if needs_repair else None,
         claim="kid",
     )
@@ -432,10 +456,11 @@ def _check_device(claims: Mapping[str, object], rules: ClaimRules) -> None:
 
 
 def _scope_names(rules: ClaimRules) -> dict[Scope, str]:
-    """What the issuer calls each scope."""
+    """Return the name that the issuer uses for each of the vault's scopes."""
     return {
         Scope.RESTORE: rules.restore_scope or Scope.RESTORE,
         Scope.MANAGE: rules.manage_scope or Scope.MANAGE,
+        Scope.UNDO: Scope.UNDO,
     }
 
 
@@ -477,10 +502,11 @@ def _account(claims: Mapping[str, object], rules: ClaimRules) -> str:
 
 
 def _auth_time(claims: Mapping[str, object], rules: ClaimRules, now: float) -> int | None:
-    """In whole seconds. A future time is refused: no sign-in of the owner would be later.
+    """Return the time of the user's sign-in in whole seconds, or None if the token has none.
 
-    Using `iat` in its place would make each refreshed token a new sign-in. Nor is `iat` its upper
-    bound, because some issuers set that back by minutes.
+    A time in the future is refused, because no real sign-in of the owner could then be newer. `iat`
+    is no substitute, because each refreshed token would count as a new sign-in. Nor is `iat` alone
+    an upper bound, because some issuers backdate it by minutes.
     """
     value = _needed_claim(claims, rules.auth_time, "auth_time_claim")
     if value is None:

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 CHECKPOINT_PATH: Final = "/v1/audit/checkpoint"
 PRUNE_PATH: Final = "/v1/audit/prune"
+SEARCH_PATH: Final = "/v1/audit/search"
+HISTORY_PATH: Final = "/v1/audit/history"
 
 
 def describe_request(request: web.BaseRequest, certificate: bytes, body: bytes = b"") -> Details:
@@ -51,13 +53,16 @@ def describe_cluster(cluster: ClusterFile) -> Details:
 
 
 def started(cluster: ClusterFile, incarnation: int) -> Line:
-    """The start of this node."""
+    """Return the audit line that records a start of this node."""
     details: Details = {"version": describe(__version__, commit()), "incarnation": incarnation}
     return Line(kind="started", details=details | describe_cluster(cluster))
 
 
 def new_certificate(certificate: x509.Certificate) -> Line:
-    """The node uses another certificate, after a reload or because it found a renewed one."""
+    """Return the audit line that records that the node has begun to use another certificate.
+
+    That happens after a reload, or when the node finds a renewed certificate.
+    """
     ends = timestamp(certificate.not_valid_after_utc.timestamp())
     return Line(
         kind="certificate", details={"serial": f"{certificate.serial_number:x}", "not_after": ends}

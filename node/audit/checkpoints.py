@@ -32,11 +32,12 @@ _SIGNATURE: Final = ec.ECDSA(hashes.SHA256())
 
 
 class Checkpoint(Struct, frozen=True):
-    """The details of a checkpoint."""
+    """The details of a checkpoint, the line in which a node signs its audit trail so far."""
 
     cluster_id: UUID
     through: list[int]
-    """For each shard: all events up to this log index are in earlier lines, except for gaps."""
+    """For each shard, a log index. All events up to that index are in earlier lines of the trail,
+    except those that a gap line reports as missing."""
     certificates: str
     """The node's certificate and any intermediate ones, in PEM."""
     signature: bytes

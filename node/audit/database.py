@@ -11,7 +11,7 @@ import sqlite3
 import time
 from contextlib import closing, contextmanager
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -25,7 +25,7 @@ from quorumvault_engines.encoding import enc
 from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
     from pathlib import Path
 
 DIRECTORY_NAME: Final = "audit"
@@ -33,12 +33,18 @@ FILE_NAME: Final = "trail.sqlite"
 PRUNE_LINES: Final = 20_000
 """The most lines that one transaction removes; an operator's call may wait behind it."""
 INSERT_ROWS: Final = 32
-"""Lines in one statement, because each statement hands the interpreter lock to the event loop."""
+"""How many lines one SQL statement inserts. Each statement gives up the interpreter lock and must
+wait to get it back, so fewer statements are faster."""
 SEARCH_S: Final = 0.5
 """How long one call to prune searches the remaining lines. All writes to the trail wait for it."""
 GAP_TENANT: Final = ""
-"""Gaps are indexed under this name, which no tenant can have."""
-_SCHEMA: Final = """
+"""The tenant name under which the lines that report missing events are indexed. No real tenant can
+have it."""
+BLOCK_LINES: Final = 240
+"""The lines with one summary. This is part of the file's format; two summaries fill a page."""
+SKIP_BLOCKS: Final = 1000
+"""The most summaries that one step of a search reads."""
+_SCHEMA: Final = f"""
 PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = FULL;
@@ -52,8 +58,17 @@ CREATE TABLE IF NOT EXISTS lines (
 );
 CREATE INDEX IF NOT EXISTS events ON lines (tenant, shard, entry, position) WHERE tenant NOT NULL;
 CREATE TABLE IF NOT EXISTS state (id INTEGER PRIMARY KEY, json BLOB NOT NULL, mac BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS summaries (
+    block INTEGER PRIMARY KEY, latest TEXT NOT NULL, terms BLOB NOT NULL
+);
+CREATE TRIGGER IF NOT EXISTS forget AFTER DELETE ON lines
+WHEN NOT EXISTS (SELECT 1 FROM lines WHERE seq < old.seq) BEGIN
+    DELETE FROM summaries WHERE block = old.seq / {BLOCK_LINES};
+END;
 COMMIT;
-"""
+"""  # noqa: S608
+"""The settings and tables of the database. The trigger deletes the summaries of pruned lines, even
+if the pruning is done by an older release that knows no summaries."""
 _EVENTS: Final = """
 SELECT entry, position, line FROM lines
 WHERE tenant = ? AND shard = ? AND (entry, position) > (?, ?) ORDER BY entry, position LIMIT ?
@@ -77,7 +92,11 @@ class UndeliveredError(Exception):
 
 
 class State(Struct):
-    """The head of the chain, and what changes together with it."""
+    """The number and hash of the audit trail's last line, and the progress stored with them.
+
+    The progress is each shard's newest recorded and newest pruned event, and the last line that
+    each sink has acknowledged.
+    """
 
     seq: int = 0
     hash: str = FIRST_PREV
@@ -94,7 +113,7 @@ class State(Struct):
 
 
 class Pruned(Struct, frozen=True):
-    """The result of one call to prune by date."""
+    """The result of one request to remove the audit lines from before a date."""
 
     removed: int
     oldest: str
@@ -105,6 +124,18 @@ class Pruned(Struct, frozen=True):
     """The earliest date of any remaining line; empty if the node has not searched them all."""
     searching: bool = False
     """The search for `earliest` has not ended, and another call continues it."""
+
+
+class Summary(NamedTuple):
+    """A summary of BLOCK_LINES consecutive audit lines, which lets a search skip that block.
+
+    `latest` is the latest date in the block. `terms` has a short hash of each kind of line, tenant,
+    account and record that occurs in it (see `summaries.py`).
+    """
+
+    block: int
+    latest: str
+    terms: bytes
 
 
 class Database:
@@ -125,7 +156,8 @@ class Database:
             try:
                 self._db.executescript(_SCHEMA)
                 self.state = self._load()
-                """As of the last commit. It is replaced, never changed: any thread may read it."""
+                """The state as of the last commit. The object is replaced and never modified, so
+                any thread may read it."""
             except BaseException:
                 self._db.close()
                 raise
@@ -173,13 +205,19 @@ class Database:
             self._db.execute(f"INSERT INTO lines VALUES {marks}", [*chain(*some)])  # noqa: S608
 
     def append(self, lines: Iterable[Line], sign: Callable[[Line], Line] | None = None) -> int:
-        """Add the lines, except events that the trail has already; return the last number."""
+        """Add the lines, except events that the trail has already.
+
+        Returns the number of the trail's last line.
+        """
         with self._writing() as state:
             self._insert(state, lines, sign)
         return state.seq
 
     def resume_after(self, head: State, lines: Iterable[Line]) -> None:
-        """Continue the chain after `head`, although this file lacks lines up to it."""
+        """Append `lines` after the line that `head` describes, although this file lacks that line.
+
+        The lost lines then show as missing, and their numbers are not used again.
+        """
         with self._writing() as state:
             state.seq, state.hash = head.seq, head.hash
             self._insert(state, lines)
@@ -189,6 +227,54 @@ class Database:
         query = "SELECT seq, CAST(line AS BLOB) FROM lines WHERE seq > ? ORDER BY seq LIMIT ?"
         with trail_errors(self._path):
             return self._db.execute(query, (after, limit)).fetchall()
+
+    def read_block(self, block: int) -> list[bytes]:
+        """Return the lines of a block, in any order.
+
+        SQLite joins them into one row, so that the interpreter lock is acquired only once.
+        """
+        query = (
+            "SELECT CAST(group_concat(line, char(10)) AS BLOB) FROM lines"
+            " WHERE seq >= ? AND seq < ?"
+        )
+        with trail_errors(self._path):
+            found = self._db.execute(query, (block * BLOCK_LINES, (block + 1) * BLOCK_LINES))
+            data: bytes | None = found.fetchone()[0]
+        return data.split(b"\n") if data else []
+
+    def unsummarized(self) -> range:
+        """Return the numbers of the full blocks that follow the last summarized one.
+
+        The oldest block needs no summary, because pruning shrinks it.
+        """
+        with trail_errors(self._path):
+            (last,) = self._db.execute("SELECT max(block) FROM summaries").fetchone()
+            first = self._oldest() // BLOCK_LINES
+        return range(max(first, last or 0) + 1, (self.state.seq + 1) // BLOCK_LINES)
+
+    def add_summaries(self, summaries: Iterable[Summary]) -> None:
+        """Store the next summaries, except those of blocks that were pruned meanwhile."""
+        start = self.unsummarized().start
+        with trail_errors(self._path), self._db:
+            kept = [each for each in summaries if each.block >= start]
+            self._db.executemany("INSERT INTO summaries VALUES (?, ?, ?)", kept)
+
+    def find_block(self, block: int, since: str, terms: Sequence[Sequence[bytes]]) -> int | None:
+        """Go back from a block to the next one that a search must read; None if there is none.
+
+        Skipped blocks have no line from `since` on, or no term from one of the lists in `terms`.
+        """
+        tests = "".join(f" AND ({' OR '.join(['instr(terms, ?)'] * len(x))})" for x in terms)
+        query = (
+            "SELECT block FROM summaries WHERE block > ? AND block <= ? AND latest >= ?"  # noqa: S608
+            f"{tests} ORDER BY block DESC LIMIT 1"
+        )
+        if block >= self.unsummarized().start:
+            return block
+        with trail_errors(self._path):
+            floor = max(self._oldest() // BLOCK_LINES, block - SKIP_BLOCKS)
+            row = self._db.execute(query, (floor, block, since, *chain(*terms))).fetchone()
+        return None if block < floor else int(row[0]) if row else floor
 
     def events(self, tenant: str, shard: int, after: Position, limit: int) -> list[Line]:
         """The tenant's events and the gaps of one shard, in log order."""
@@ -201,7 +287,10 @@ class Database:
             return [decode_line(data) for _, _, data in sorted(rows)[:limit]]
 
     def changes(self, after: int) -> tuple[State, list[tuple[str, int]]]:
-        """The state, and each tenant and shard with an event or gap after line number `after`."""
+        """Return the trail's state, and which tenants and shards have new events or gaps.
+
+        The second value has a (tenant, shard) pair for each that occurs after line number `after`.
+        """
         query = (
             "SELECT DISTINCT tenant, shard FROM lines NOT INDEXED"
             " WHERE seq > ? AND tenant NOT NULL AND shard NOT NULL"
@@ -225,7 +314,10 @@ class Database:
         return int(self._db.execute("SELECT min(seq) FROM lines").fetchone()[0] or 1)
 
     def size(self) -> int:
-        """The bytes in use. Only a compaction shrinks the file; free pages are used again."""
+        """Return the bytes in use, without the free pages.
+
+        The file can be larger: it reuses free pages, and only a compaction shrinks it.
+        """
         with trail_errors(self._path):
             return used_bytes(self._db)
 
@@ -260,10 +352,11 @@ class Database:
         return Pruned(removed, min(kept, default=""), more, earliest or "", earliest is None)
 
     def _earliest(self) -> str | None:
-        """Continue the search for the earliest date; return None if it needs another call.
+        """Continue the search for the earliest date of any line; return None if it is unfinished.
 
-        After a wrong clock, that is not the date of the first line. Lines never change, so the
-        result for each block of lines is kept. Only the first and last blocks change their bounds.
+        If the clock was ever wrong, the first line need not have the earliest date. Lines never
+        change, so the result for each range of lines is cached. Only the first and the last range
+        change their bounds.
         """
         deadline, first, end = time.monotonic() + SEARCH_S, self._oldest(), self.state.seq + 1
         starts = range(first - first % PRUNE_LINES, end, PRUNE_LINES)

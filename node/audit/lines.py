@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cluster.state_machine.outbox import Gap, Kind
+from cluster.state_machine.outbox import Gap, HidingEvent, Kind
 from node.monitoring.untrusted import cut
 from quorumvault_engines.api import MOVED
 from quorumvault_engines.text import timestamp
@@ -33,6 +33,8 @@ KINDS: Final = (
     *("exhausted", "request", "result", "refused", "command", "started", "stopped"),
     *("certificate", "checkpoint", "gap", "pruned", "trail-lost"),
 )
+LOSSES: Final = ("gap", "trail-lost")
+"""The kinds of line which say that a trail lacks events."""
 _HASH_FIELD: Final = b',"hash":"%s"}'
 _HASH_FIELD_BYTES: Final = len(_HASH_FIELD % FIRST_PREV.encode())
 
@@ -55,6 +57,7 @@ class Line(Struct, frozen=True, kw_only=True, omit_defaults=True):
     version: int | None = None
     guesses_remaining: int | None = None
     reason: str | None = None
+    undo_until: str | None = None
     at: str | None = None
     shard: int | None = None
     after: int | None = None
@@ -66,8 +69,13 @@ class Line(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def place(self) -> Position:
-        """Where an account event or a gap is in the log of its shard."""
+        """Return the log index of this event or gap, and its position within that log entry."""
         return self.index or 0, self.position or 0
+
+    @property
+    def date(self) -> str:
+        """When the event was proposed, or else when the line was written."""
+        return self.at or self.time
 
 
 decode_line = msgspec.json.Decoder(Line).decode
@@ -93,7 +101,10 @@ def encode_line(line: Line) -> tuple[bytes, str]:
 
 
 def _is_plain(data: bytes) -> bool:
-    """Whether `json`, which is much slower, would escape nothing more than msgspec did."""
+    """Whether JSON from msgspec is printable ASCII, and so needs no further escaping.
+
+    Otherwise it must be encoded with `json`, which is much slower.
+    """
     return data.isascii() and b"\x7f" not in data
 
 
@@ -104,7 +115,11 @@ def hash_matches(data: bytes) -> bool:
 
 
 def lines_of(event: AccountEvent | Gap, epoch: int, asker: Asker | None = None) -> Iterator[Line]:
-    """The line of an event; the last wrong guess is followed by `exhausted`."""
+    """Yield the audit lines for an account event, or for a gap where events are missing.
+
+    Each gives one line, except that an account's last wrong guess is followed by a line of the kind
+    `exhausted`.
+    """
     entry = f"{epoch}-{event.shard}-{event.index}"
     line = Line(
         kind="gap",
@@ -128,6 +143,8 @@ def lines_of(event: AccountEvent | Gap, epoch: int, asker: Asker | None = None) 
         at=timestamp(event.time_ms / 1000) if event.time_ms else None,
         details=asker and _describe(asker),
     )
+    if isinstance(event, HidingEvent):
+        line = replace(line, undo_until=timestamp(event.undo_until_ms / 1000))
     yield line
     if event.kind == "wrong-guess" and event.guesses_remaining == 0:
         position = event.position + 1

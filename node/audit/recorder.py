@@ -18,7 +18,7 @@ from cluster.host.host import Host
 from cluster.transport.certificates import CertificateError
 from cluster.types import HostStopped
 from cluster.workers import WorkerSlot
-from node.audit import checkpoints
+from node.audit import checkpoints, summaries
 from node.audit.acts import new_certificate
 from node.audit.database import Database, TrailError
 from node.audit.lines import MAX_TEXT, Line, lines_of
@@ -38,9 +38,11 @@ if TYPE_CHECKING:
 
 FLUSH_S: Final = 0.25
 IDLE_S: Final = 1.0
-"""Replaces FLUSH_S unless an operator acts or events pile up, so that events share an fsync."""
+"""How long the recorder waits between writes, so that many events share one fsync. It waits only
+FLUSH_S if an operator acts or events pile up."""
 EVENTS_PER_FLUSH: Final = 4096
-"""Of all shards together. The event loop reads them, so this bounds its pause."""
+"""The most events that one flush takes from all shards together. The event loop reads them, so this
+limits how long it is blocked."""
 CHECKPOINT_S: Final = 60.0
 """The longest time for which a line stays unsigned."""
 STRANGERS_PER_SECOND: Final = 2
@@ -70,11 +72,17 @@ class Recorder:
         """The next flush must come soon."""
         self._strangers = Throttle(STRANGERS_PER_SECOND)
         self._through: list[int] = []
-        self._released = 0
-        """The head of the trail that the store has."""
+        self._confirmed_head = 0
+        """The number of the trail's last line when the stores were last told about it."""
         self._signed: tuple[int, list[int]] = 0, []
-        """Number and log indices of the last checkpoint."""
+        """The line number of the last checkpoint, and the log index that it covers in each
+        shard."""
         self._sign_at = 0.0
+        self._summarized = 0
+        """The number of the trail's last line when its full blocks were last summarized.
+
+        It is 0 while some of them still lack their summaries.
+        """
         self.failure = ""
         """Why the trail cannot be written or signed; empty if it can."""
         metrics.gauge(
@@ -91,7 +99,7 @@ class Recorder:
         """Record events until the node stops. Enter it before the host starts."""
         if self.trail.loss:
             self._report_loss(self.trail.loss)
-        self._release()
+        self._confirm_to_stores()
         self._certificate = self._running().pair.own
         duty = supervisor.start(Duty("audit-trail", self.write_due, self._until_due))
         try:
@@ -120,7 +128,10 @@ class Recorder:
 
     @asynccontextmanager
     async def act(self, actor: str, call: str) -> AsyncIterator[Details]:
-        """Record an act that is no HTTP request; yields the details of its result."""
+        """Record an administrative action that is not an HTTP request, and afterwards its result.
+
+        The caller adds the details of the result to the yielded dict.
+        """
         result: Details = {"request": await self.record(actor, {"call": call})}
         try:
             yield result
@@ -141,7 +152,10 @@ class Recorder:
             )
 
     def record_stranger(self, actor: str, details: Details) -> None:
-        """Record a refused request of somebody who is no operator, and so may send a flood."""
+        """Record a refused request of a caller who is not an operator.
+
+        These lines are rate-limited, because such a caller may send a flood.
+        """
         if self._strangers.admit():
             details |= {"status": 403, "omitted": self._strangers.take_omitted()}
             self.record_later(Line(kind="refused", actor=actor, details=details))
@@ -151,7 +165,11 @@ class Recorder:
         self._events.record("audit", text, level="error")
 
     async def checkpoint(self) -> int:
-        """Write and sign what is due; return the number of the checkpoint. Raises TrailError."""
+        """Write the events that are due, and sign the trail if it has changed since the last time.
+
+        Returns the line number of the latest checkpoint, which holds the signature. Raises
+        TrailError.
+        """
         await self.flush()
         if self._signed != (self.trail.head, self._through):
             await self._sign()
@@ -171,8 +189,8 @@ class Recorder:
             )
         self._through = [through[shard] for shard in sorted(through)]
         self.trail.through = through
-        if self._released != self.trail.head:
-            self._release()
+        if self._confirmed_head != self.trail.head:
+            self._confirm_to_stores()
             await self._limit_size()
 
     async def _write(self, *lines: Line) -> int:
@@ -185,15 +203,15 @@ class Recorder:
 
         return await self.trail.run(write)
 
-    def _release(self) -> None:
-        """Let the stores delete the events that the trail has."""
+    def _confirm_to_stores(self) -> None:
+        """Tell the stores which events are in the trail, so that they can delete their copies."""
         state = self.trail.state
         head, count = msgspec.json.encode(state), self._workers.count
         for index in range(count):
             slot = WorkerSlot(index, count, self._cluster.shards)
             own = {shard: at for shard, at in state.positions.items() if slot.has(shard)}
             self._workers.tell(index, Host.release_events, own, head)
-        self._released = state.seq
+        self._confirmed_head = state.seq
 
     async def _limit_size(self) -> None:
         size = await self.trail.run(Database.size)
@@ -225,7 +243,7 @@ class Recorder:
         self._busy.clear()
 
     async def write_due(self) -> None:
-        """Flush, and sign if that is due. A failure of the trail is reported, not raised."""
+        """Flush, sign and summarize as due. A failure of the trail is reported, not raised."""
         if self._certificate != (certificate := self._running().pair.own):
             self.record_later(new_certificate(certificate))
             self._certificate = certificate
@@ -233,6 +251,8 @@ class Recorder:
             await self.flush()
             if self.trail.head > self._signed[0] and time.monotonic() >= self._sign_at:
                 await self._sign()
+            if self._summarized != (head := self.trail.head):
+                self._summarized = head if await summaries.summarize(self.trail) else 0
         except HostStopped:
             pass  # the node is stopping
         except TrailError as error:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def file_of(data_dir: Path) -> Path:
-    """The trail's file in a data directory."""
+    """Return the path of the audit trail's file in a data directory."""
     return data_dir.absolute() / DIRECTORY_NAME / FILE_NAME
 
 

@@ -22,7 +22,10 @@ T = TypeVar("T")
 
 
 class Trail:
-    """Every coroutine may raise TrailError. `Database` describes the methods of the same name."""
+    """Gives the event loop access to the audit trail, whose database runs on its own thread.
+
+    Every coroutine may raise TrailError. `Database` describes the methods of the same name.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -59,7 +62,7 @@ class Trail:
 
     @property
     def consumers(self) -> Mapping[str, int]:
-        """For each consumer, the last line that it acknowledged."""
+        """For each sink, the number of the last line that it has acknowledged."""
         return self.state.consumers
 
     async def run(self, call: Callable[[Database], T]) -> T:
@@ -91,11 +94,11 @@ class Trail:
         return await self.run(lambda db: db.events(tenant, shard, after, limit))
 
     async def changes(self, after: int) -> tuple[State, list[tuple[str, int]]]:
-        """The state, and the tenants and shards of the lines after number `after`."""
+        """Return the trail's state, and each (tenant, shard) with a line after number `after`."""
         return await self.run(lambda db: db.changes(after))
 
     async def set_consumers(self, names: Iterable[str]) -> None:
-        """Name all consumers."""
+        """Keep delivery positions for these sinks only; a new sink starts at the oldest line."""
         wanted = tuple(names)
         await self.run(lambda db: db.set_consumers(wanted))
 

@@ -1,18 +1,20 @@
-"""Keeps a change of a tenant's table from hiding its accounts by accident.
+"""Keeps a change of a `[[tenants]]` table from making its accounts unreachable by accident.
 
-`name` and `account_claim` go into every record id. So a node remembers them for each issuer, and
-changes one only if the new table abandons the value in use, or if the table in use has abandoned
-the new value. The same holds if one name vanishes and a new issuer brings another, which is how a
-changed `iss` looks. The rule is symmetric, so the previous file is always accepted again, as in an
-automatic rollback.
+Every record id depends on `name` and `account_claim`, so changing either hides all existing
+accounts. A node therefore remembers both for each issuer, and accepts a change only if it is
+confirmed: the new table's `abandon_…` setting names the value in use, or that of the table in use
+names the new value. A confirmation is also needed if one name vanishes and a new issuer brings
+another name, which is how a changed `iss` looks, and if a new issuer replaces one that has a
+different claim. The rule is symmetric, so the previous file is always accepted again, as an
+automatic rollback needs.
 
-A reload refuses any other change. A start keeps the remembered values and raises the same alarm,
-because a mistake that has reached all sites must not stop the vault at the next power failure.
+A reload refuses an unconfirmed change. A starting node keeps the remembered values and raises the
+same alarm, because a mistake that has reached all sites must not stop the vault at the next power
+failure.
 """
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -34,7 +36,7 @@ FILE_NAME: Final = "issuers.json"
 
 
 class Naming(msgspec.Struct, frozen=True):
-    """The settings that lead from an issuer's token to an account."""
+    """The settings that determine which account a token of one issuer belongs to."""
 
     name: str
     account_claim: tuple[str, ...]
@@ -43,7 +45,10 @@ class Naming(msgspec.Struct, frozen=True):
 
 
 def namings(tenants: Iterable[Tenant]) -> dict[str, Naming]:
-    """Return the naming of each issuer. If it has several tables, any of them may confirm."""
+    """Return the `Naming` of each issuer.
+
+    If an issuer has several tables, an `abandon_…` setting in any of them counts.
+    """
     found: dict[str, Naming] = {}
     for each in tenants:
         for iss in each.issuers:
@@ -63,12 +68,12 @@ def unconfirmed(before: Mapping[str, Naming], tenants: Iterable[Tenant]) -> dict
     for iss, new in after.items():
         old = before.get(iss, new)
         for key in ("name", "account_claim"):
-            was, now, confirmation = getattr(old, key), getattr(new, key), f"abandon_{key}"
-            if was not in (now, getattr(new, confirmation)) and getattr(old, confirmation) != now:
+            if _hides(old, new, key):
+                was, now = _toml(getattr(old, key)), _toml(getattr(new, key))
                 found[iss] = (
-                    f"changing {key} from {_toml(was)} to {_toml(now)} would hide all accounts of "
+                    f"changing {key} from {was} to {now} would hide all accounts of "
                     f"the issuer {_toml(iss)}: undo the change, or confirm it with "
-                    f"{confirmation} = {_toml(was)} in that [[tenants]] table"
+                    f"abandon_{key} = {was} in that [[tenants]] table"
                 )
     known = {name for each in before.values() for name in (each.name, each.abandon_name)}
     kept = {name for each in after.values() for name in (each.name, each.abandon_name)}
@@ -79,11 +84,43 @@ def unconfirmed(before: Mapping[str, Naming], tenants: Iterable[Tenant]) -> dict
             for iss, new in after.items()
             if iss not in before and new.name not in known
         }
-    return found
+    return found | dict(_successors_with_other_claims(before, after))
+
+
+def _hides(old: Naming, new: Naming, key: str) -> bool:
+    """Whether the setting `key` changes, and no `abandon_…` setting confirms the change."""
+    was, now, confirmation = getattr(old, key), getattr(new, key), f"abandon_{key}"
+    return was not in (now, getattr(new, confirmation)) and getattr(old, confirmation) != now
+
+
+def _successors_with_other_claims(
+    before: Mapping[str, Naming], after: Mapping[str, Naming]
+) -> Iterator[tuple[str, str]]:
+    """Yield the new issuers that would hide a tenant's accounts, each with a message.
+
+    That is the case if a tenant loses issuers and gains others, and no new one has the
+    `account_claim` of a lost one or confirms the change.
+    """
+    gone = [old for iss, old in before.items() if iss not in after]
+    added = {iss: new for iss, new in after.items() if iss not in before}
+    for iss, new in added.items():
+        pairs = [(old, x) for old in gone for x in added.values() if old.name == x.name == new.name]
+        if pairs and all(_hides(*pair, "account_claim") for pair in pairs):
+            was, now = _toml(pairs[0][0].account_claim), _toml(new.account_claim)
+            message = (
+                f"the issuer {_toml(iss)} replaces one whose account_claim is {was}, which hides "
+                f"all accounts unless {now} has the same values: undo the change, or confirm it "
+                f"with abandon_account_claim = {was} in the new [[tenants]] table"
+            )
+            yield iss, message
 
 
 def _about_new_issuer(iss: str, lost: Sequence[str]) -> str:
-    """Among several names, none is suggested: the wrong one would give strangers the accounts."""
+    """Return the message for a new issuer that appears while the tenants in `lost` vanish.
+
+    If several vanish, it suggests none of their names, because the wrong one would give that
+    tenant's accounts to strangers.
+    """
     if len(lost) > 1:
         return (
             f"the tenants {' and '.join(lost)} are gone and the issuer {iss} is new, which would "
@@ -98,7 +135,9 @@ def _about_new_issuer(iss: str, lost: Sequence[str]) -> str:
 
 
 def _toml(value: str | tuple[str, ...]) -> str:
-    return json.dumps(value[0] if len(value) == 1 else value, ensure_ascii=False)
+    import tomlkit  # noqa: PLC0415 - only a refusal needs it
+
+    return tomlkit.item(value[0] if len(value) == 1 else value).as_string()
 
 
 def remembered(data_dir: Path) -> dict[str, Naming]:
@@ -144,7 +183,10 @@ def without_unconfirmed(running: RunningConfig) -> RunningConfig:
 
 
 def _taken_back(tenants: Iterable[Tenant], kept: Mapping[str, Naming]) -> Iterator[Tenant]:
-    """A table is split if its issuers had different namings."""
+    """Yield the tenants with the former name and claim of each issuer in `kept` restored.
+
+    A table is split if its issuers need different values.
+    """
     for each in tenants:
         for old in dict.fromkeys(map(kept.get, each.issuers)):
             part = replace(each, issuers=tuple(i for i in each.issuers if kept.get(i) == old))
@@ -162,7 +204,11 @@ def _taken_back(tenants: Iterable[Tenant], kept: Mapping[str, Naming]) -> Iterat
 def _without(
     new_issuers: set[str], tenants: Sequence[Tenant], before: Mapping[str, Naming]
 ) -> Iterator[Tenant]:
-    """The vanished issuers stay, without keys, so that later starts and reloads refuse too."""
+    """Yield the tenants without `new_issuers`, and with the issuers that have vanished.
+
+    The vanished issuers get no keys. They stay so that later starts and reloads still notice the
+    unconfirmed change.
+    """
     for each in tenants:
         if issuers := tuple(iss for iss in each.issuers if iss not in new_issuers):
             yield replace(each, issuers=issuers)

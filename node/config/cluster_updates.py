@@ -63,7 +63,10 @@ def refusal(current: ClusterFile, offered: ClusterFile) -> str:
 
 
 class RunningClusterFile:
-    """The cluster file that a node follows; `on_change` is called on the event loop."""
+    """Holds the cluster file of a running node, and replaces it when a newer one is offered.
+
+    `on_change` is called on the event loop with the new file.
+    """
 
     def __init__(
         self, cluster: ClusterFile, path: Path, on_change: Callable[[ClusterFile], None]

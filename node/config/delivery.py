@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from node.config.tenants import Tenant
 
 MAX_SECRETS: Final = 2
-"""The old and the new one, during a rotation."""
+"""The most tokens or secrets in one file: the old and the new one, during a rotation."""
 _TOKEN: Final = re.compile(r"[A-Za-z0-9_+/=-]{32,256}")
 _Text = Annotated[str, Meta(min_length=1, max_length=2048)]
 
@@ -164,9 +164,9 @@ def _sink(path: Path, table: SinkTable, earlier: Sequence[Sink]) -> Sink:
             target = _syslog(address, tls)
         case None, None, str(url) if table.authorization_file:
             (authorization,) = _lines(path, table.authorization_file, "authorization_file", 1)
-            target = Http(url, tls if _is_https(url, private=True) else None, authorization)
+            target = Http(url, tls if is_https(url, private=True) else None, authorization)
         case None, None, str(url):
-            target = Http(url, tls if _is_https(url, private=False) else None)
+            target = Http(url, tls if is_https(url, private=False) else None)
         case _:
             raise ValueError("set exactly one of file, syslog and url")
     if table.authorization_file and not table.url:
@@ -196,7 +196,7 @@ def _subscription(
     if not (table.url and table.secret_file):
         raise ValueError("a webhook needs both url and secret_file")
     secrets = map(parse_secret, _lines(path, table.secret_file, "secret_file", MAX_SECRETS))
-    tls = _tls(path, table.ca_file) if _is_https(table.url, private=True) else None
+    tls = _tls(path, table.ca_file) if is_https(table.url, private=True) else None
     return Subscription(table.tenant, tokens, Http(table.url, tls), tuple(secrets))
 
 
@@ -233,8 +233,11 @@ def _syslog(text: str, tls: Tls) -> Syslog:
     raise ValueError("write syslog as unix:///dev/log, tcp://host:port or tls://host:port")
 
 
-def _is_https(url: str, *, private: bool) -> bool:
-    """Validate a URL; `private` requests must not cross a network without TLS."""
+def is_https(url: str, *, private: bool) -> bool:
+    """Return whether a URL uses HTTPS; raises ValueError if it is invalid.
+
+    If `private` is set, plain HTTP is valid only for a loopback host.
+    """
     try:
         parts = urlsplit(url)
         host = parse_host(parts.hostname or "", "url")

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 
 PREFIX: Final = "QUORUMVAULT_"
 SIMILARITY: Final = 0.86
-"""DATADIR and DATA_DRI resemble DATA_DIR; NODE_IP does not resemble NODE_ID."""
+"""How similar an unknown variable's name must be to a known one to count as a typo. At this value,
+DATADIR and DATA_DRI resemble DATA_DIR, but NODE_IP does not resemble NODE_ID."""
 _Keys = dict[str, tuple[str, FieldInfo]]
 """Section and field by variable, in lower case and without the prefix."""
 
@@ -92,7 +93,10 @@ def _setting(name: str, text: str, keys: _Keys) -> tuple[str, str, object] | Non
 
 
 def _plain(text: str) -> str:
-    """Refuse what a shell would have removed; `docker --env-file` leaves it in the value."""
+    """Refuse a value with quotes or white space around it, or with a `~` that cannot be expanded.
+
+    A shell would remove quotes and white space, but `docker --env-file` leaves them in the value.
+    """
     if text != text.strip():
         raise ValueError("the value has white space or a line end around it")
     if text.startswith(("'", '"')):

@@ -1,4 +1,4 @@
-"""Turns the [hsm] table of a node's configuration into the settings of its token."""
+"""Converts the [hsm] table of a node's configuration into the settings of its token."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ REFUSAL_NAME: Final = "pin-refused"
 
 
 def hsm_settings(config: NodeConfig, *, owns_data_dir: bool = False) -> HsmSettings:
-    """Read the PIN file; raises InputError. Only the owner writes to the data directory."""
+    """Return the HSM settings, with the PIN from its file; raises InputError.
+
+    A refused PIN is recorded in the data directory only if the caller sets `owns_data_dir`.
+    """
     return HsmSettings(
         config.hsm.module,
         config.hsm.token_label,

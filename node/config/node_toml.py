@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 __all__ = ["ConfigError", "NodeConfig", "load", "read_table", "resolve"]
 
 MAX_ID_DIGITS: Final = 16
-"""Node ids are below 2^53."""
+"""The most digits of a node id, which is below 2^53."""
 MAX_LABEL_BYTES: Final = 32
 """The size of a token's label in PKCS #11."""
 _ORIGIN: Final = re.compile(

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Mismatch(NamedTuple):
-    """A listener that is not where others look for it."""
+    """A listener whose configured address differs from the one at which others expect it."""
 
     listener: str
     found: str
@@ -60,7 +60,11 @@ def _certificates(config: NodeConfig, cluster: ClusterFile, entry: NodeEntry) ->
 
 
 def mismatches(config: NodeConfig, entry: NodeEntry) -> Iterator[Mismatch]:
-    """Compare `listen` with the cluster file; `self_check_address` declares that they differ."""
+    """Yield the listeners whose `listen` address does not fit the cluster file.
+
+    If `self_check_address` is set, the difference is intended, and the cluster file is not
+    compared.
+    """
     source = "the cluster file"
     step = "correct it, or set self_check_address if a port mapping or proxy connects the two"
     addresses = {"client": entry.client, "peer": entry.peer, "admin": entry.admin, "ops": entry.ops}

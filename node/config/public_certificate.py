@@ -38,7 +38,10 @@ class PublicCertificate:
 def _load(
     chain: tuple[x509.Certificate, ...], names: frozenset[str], key_pem: bytes
 ) -> PublicCertificate:
-    """A new context each time, so that a renewal may change the type of the key."""
+    """Load a certificate into a new TLS context.
+
+    No context is reused, so that a renewal may change the type of the key.
+    """
     context = new_context(server=True)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     replace_certificate([context], to_pem(chain), key_pem)

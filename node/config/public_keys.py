@@ -73,7 +73,8 @@ class TokenKey:
     alg: Algorithm
     key: PublicKey
     alg_is_assumed: bool = False
-    """Neither the RSA key nor the tenant names an algorithm, so the issuer may use another."""
+    """Whether `alg` is only the default, because neither the RSA key nor the tenant's settings name
+    an algorithm. The issuer may then be using another one."""
 
     def conflicts_with(self, other: TokenKey) -> bool:
         """Whether both are the same key, so that a token could choose between two algorithms."""
@@ -121,7 +122,7 @@ class _Jwk(Struct, omit_defaults=True):
     n: str = ""
     e: str = ""
     d: str = ""
-    """The private part: anybody who has read such a set can sign."""
+    """The private key, which must be absent: anybody who has read the set could sign with it."""
 
 
 def load_public_key(path: Path, alg: Algorithm) -> PublicKey:
@@ -198,7 +199,10 @@ def parse_key_set(data: bytes, rsa_alg: RsaAlgorithm | None) -> ParsedKeys:
 
 
 def _signing_key(jwk: _Jwk, rsa_alg: RsaAlgorithm | None) -> TokenKey:
-    """Raises ValueError with the rest of a sentence about the key."""
+    """Convert a JWK to a key that verifies tokens.
+
+    Raises ValueError if it is unusable. The message completes a sentence that names the key.
+    """
     if jwk.kty not in {"OKP", "EC", "RSA"}:
         raise ValueError(f"has kty {_quoted(jwk.kty)}, not OKP, EC or RSA")
     if jwk.d:
@@ -218,7 +222,10 @@ def _signing_key(jwk: _Jwk, rsa_alg: RsaAlgorithm | None) -> TokenKey:
 
 
 def _algorithm_of(jwk: _Jwk, rsa_alg: RsaAlgorithm) -> Algorithm:
-    """Raises ValueError with the rest of a sentence about the key."""
+    """Return the algorithm of a JWK.
+
+    Raises ValueError if none fits. The message completes a sentence that names the key.
+    """
     fitting: tuple[Algorithm, ...] = RSA_ALGORITHMS
     default: Algorithm = rsa_alg
     if jwk.kty != "RSA":
@@ -236,7 +243,10 @@ def _algorithm_of(jwk: _Jwk, rsa_alg: RsaAlgorithm) -> Algorithm:
 
 
 def _full_length(coordinate: str, size: int) -> str:
-    """Some issuers drop the leading zeros of a coordinate, and others add one as a sign."""
+    """Re-encode a coordinate of an elliptic-curve key so that it has exactly `size` bytes.
+
+    Some issuers drop the leading zeros of a coordinate, and others add one as a sign.
+    """
     number = int.from_bytes(base64url_decode(coordinate), "big")
     return base64url_encode(number.to_bytes(size, "big")).decode()
 

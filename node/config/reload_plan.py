@@ -24,7 +24,8 @@ _NAMES: Final = {
     "clients.cert_file": "clients.cert",
     "clients.key_file": "clients.cert",
 }
-"""The path of a file and its content count as one setting."""
+"""The name under which a reload reports each TLS file, whether its path or its content has
+changed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +56,7 @@ def plan(running: RunningConfig, offered: RunningConfig) -> ReloadPlan:
 
 
 def is_reloadable(name: str) -> bool:
-    """The setting can change in a running node."""
+    """Whether the setting with this name can change in a running node."""
     return name in RELOADABLE or name.partition(".")[0] in RELOADABLE
 
 

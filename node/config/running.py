@@ -22,7 +22,8 @@ class RunningConfig(Loaded):
     pair: TlsPair
     public: PublicCertificate | None
     refusal: str = ""
-    """Why the node started without a change that its file has; empty if it uses the whole file."""
+    """Why the node refused a change in its configuration file and started without it; empty if it
+    uses the whole file."""
 
 
 def read_config(path: Path) -> RunningConfig:

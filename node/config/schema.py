@@ -112,8 +112,8 @@ class Limits(Struct, frozen=True, forbid_unknown_fields=True):
     """The table `[limits]`."""
 
     concurrent_requests: Annotated[int, Meta(ge=1, le=100_000)] = 1024
-    """The most client requests in progress, including those that [wait for their
-    turn](docs/spec/state-machine.md#admission). The surplus gets 429 `busy`."""
+    """The most client requests in progress, including those that
+    [wait to be admitted](docs/spec/state-machine.md#admission). The surplus gets 429 `busy`."""
     account_per_minute: Annotated[int, Meta(ge=0, le=1_000_000)] = 600
     """The most requests of one account in a minute; 0 means no limit."""
     body_bytes: Annotated[int, Meta(ge=MIN_BODY_BYTES, le=1 << 20)] = 8192
@@ -132,7 +132,7 @@ class LogTable(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class WitnessTable(Struct, frozen=True, forbid_unknown_fields=True):
-    """The table `[witness]`."""
+    """The table `[witness]`, which turns on a log for tests of each share given or refused."""
 
     file: Path | None = None
     """For tests: a log of each share that the node gives or refuses. The log contains only hashes
@@ -194,7 +194,10 @@ class Settings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class NodeFile(Settings, frozen=True, kw_only=True):
-    """The file as it is written. Its arrays name the files that have their keys and secrets."""
+    """The content of node.toml as it is written, before the files that it names are read.
+
+    Its arrays of tenants, sinks and subscriptions name the files with their keys and secrets.
+    """
 
     tenants: Annotated[tuple[TenantTable, ...], Meta(min_length=1)]
     """A tenant is an app whose tokens the vault accepts; see [Tokens](docs/apps/tokens.md). At
@@ -209,7 +212,10 @@ class NodeFile(Settings, frozen=True, kw_only=True):
 
 
 class NodeConfig(Settings, frozen=True, kw_only=True):
-    """The validated configuration. The files that its arrays name have been read."""
+    """A node's validated configuration, from `node.toml`.
+
+    The files that its tenants, sinks and subscriptions name have already been read.
+    """
 
     tenants: tuple[Tenant, ...]
     sinks: tuple[Sink, ...] = ()

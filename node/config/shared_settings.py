@@ -28,7 +28,8 @@ if TYPE_CHECKING:
     from node.config.tenants import Tenant
 
 SECRET_DIGITS: Final = 4
-"""The length of a digest of secrets. One guess in 65,536 fits it, so it cannot confirm a guess."""
+"""The number of hex digits in a digest of secrets. It is so short that one wrong guess in 65,536
+matches too, so an attacker cannot use it to confirm a guess."""
 MAX_CACHED: Final = 1024
 """Enough for 500 tenants with their own CAs, so that a reload parses only the changed ones."""
 
@@ -53,6 +54,7 @@ def digests(config: NodeConfig, authorities: tuple[x509.Certificate, ...]) -> di
             (iss, kid, alg) for _, iss, each in issuers for kid, alg in _rsa_choices(each)
         ),
         "sign-in limits": ((iss, each.limits) for _, iss, each in issuers if each.limits.enabled),
+        "allow_undo": ((iss, _key_names(each)) for _, iss, each in issuers if each.allow_undo),
         "clients.origins": config.clients.origins,
         "subscriptions": ((each.tenant, bool(each.webhook)) for each in config.subscriptions),
         "CAs of tls.ca_file": [_trust(authorities)],
@@ -68,9 +70,10 @@ def digests(config: NodeConfig, authorities: tuple[x509.Certificate, ...]) -> di
 
 @lru_cache(maxsize=MAX_CACHED)
 def _trust(authorities: tuple[x509.Certificate, ...] | str) -> str:
-    """A digest of whom these CAs, or those in this PEM text, make a node trust.
+    """Return a digest of the keys that a node trusts through these CAs, which may be PEM text.
 
-    A CA that was issued again with the same key adds nobody. Nor does a site's own intermediate.
+    The digest stays the same if a CA is issued again with the same key, or if a site adds its own
+    intermediate CA, because neither makes the node trust anybody new.
     """
     if isinstance(authorities, str):
         authorities = tuple(x509.load_pem_x509_certificates(authorities.encode()))
@@ -91,8 +94,17 @@ def _address(url: str) -> object:
     return parts.hostname, parts.port or 443, parts.path or "/", parts.query
 
 
+def _key_names(tenant: Tenant) -> object:
+    """Return the table's key ids or its JWKS address, which tell an issuer's tables apart."""
+    keys = tenant.keys
+    return sorted(key.kid or "" for key in keys) if isinstance(keys, tuple) else _address(keys.url)
+
+
 def _claims(rules: ClaimRules) -> object:
-    """Omits the default `auth_time_claim`, so that the digest equals that of release 0.4.0."""
+    """Return the claim rules in the form that is hashed.
+
+    The default `auth_time_claim` is omitted, so that the digest equals that of release 0.10.0.
+    """
     fields = msgspec.to_builtins(rules, order="sorted")
     if rules.auth_time == ClaimRules().auth_time:
         del fields["auth_time"]
@@ -100,7 +112,10 @@ def _claims(rules: ClaimRules) -> object:
 
 
 def _rsa_choices(tenant: Tenant) -> list[tuple[str | None, str]]:
-    """The key ids and algorithms that do not follow from the keys themselves."""
+    """Return the id and algorithm of each RSA key that does not use the default algorithm.
+
+    The algorithm of any other key follows from the key itself.
+    """
     keys = tenant.keys
     found = [(k.kid, k.alg) for k in keys] if isinstance(keys, tuple) else [(None, keys.rsa_alg)]
     return [(kid, a) for kid, a in found if a in RSA_ALGORITHMS and a != DEFAULT_RSA_ALGORITHM]

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 MAX_TOKEN_BYTES: Final = 4096
 MAX_LIFETIME_S: Final = 86_400
-"""Both hold for a tenant that sets no other limit."""
+"""The default limits for a token's size (MAX_TOKEN_BYTES) and for its lifetime."""
 
 _Text = Annotated[str, Meta(min_length=1, max_length=255)]
 _Texts = _Text | Annotated[tuple[_Text, ...], Meta(min_length=1, max_length=16)]
@@ -90,6 +90,9 @@ class TenantTable(Struct, frozen=True, forbid_unknown_fields=True):
     """The issuer's name for the scope `vault:manage`."""
     grant: _Scopes | None = None
     """Scopes to grant to every valid token, whatever it was issued for."""
+    allow_undo: bool = False
+    """Accept the scope `vault:undo`, which brings a deleted key back. Set it only for a key of the
+    tenant's own backend, and never for an issuer at which users choose their scopes."""
     device_claim: _Texts | None = None
     """The claim that marks the user's primary device; by default `device`. The vault refuses a
     token unless this claim is `primary`."""
@@ -113,19 +116,23 @@ class TenantTable(Struct, frozen=True, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class ClaimRules:
-    """Where the tokens of an issuer say what the vault needs."""
+    """Which claims of an issuer's tokens hold the account, scopes, device and audience.
+
+    It also has the rules by which the vault accepts their values.
+    """
 
     audiences: tuple[str, ...] = ()
-    """Empty: the name of the cluster."""
+    """The accepted audiences. If it is empty, the audience must be the name of the cluster."""
     account: ClaimPath = ("sub",)
     scope: ClaimPath = ()
-    """A string or a list. Empty: the claim `scope`."""
+    """The claim with the scopes, whose value is a string or a list. If it is empty, the claim
+    `scope` is used."""
     restore_scope: str | None = None
     manage_scope: str | None = None
     grant: frozenset[str] = frozenset()
     """Scopes that every valid token has."""
     device: ClaimPath = ("device",)
-    """Empty: any device."""
+    """The claim that marks the primary device. If it is empty, any device is accepted."""
     audience: ClaimPath = ("aud",)
     integer_account: bool = False
     """An integer names the same account as the string of its decimal digits."""
@@ -171,7 +178,9 @@ class Tenant:
     """The signing keys of its `jwks_file` that are not used."""
     abandon_name: str | None = None
     abandon_account_claim: ClaimPath = ()
-    """The former values whose change the operator confirms (`node.config.account_names`)."""
+    """With `abandon_name`, the former values by which the operator confirms a change
+    (`node.config.account_names`)."""
+    allow_undo: bool = False
 
 
 def resolve_tenants(path: Path, tables: Sequence[TenantTable]) -> tuple[Tenant, ...]:
@@ -196,6 +205,7 @@ def resolve_tenants(path: Path, tables: Sequence[TenantTable]) -> tuple[Tenant, 
                 dropped,
                 table.abandon_name,
                 _tuple(table.abandon_account_claim),
+                table.allow_undo,
             )
             for earlier in zip(tables, tenants, strict=False):
                 _check_together(table, tenant, *earlier)

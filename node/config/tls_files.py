@@ -1,8 +1,8 @@
 """The TLS certificate, key and authorities of a node.
 
-The node keeps what it read at the start: a changed file has no effect until a reload,
-or until the certificate is due. A new certificate must work wherever the old one did, so it is
-tried first in a TLS handshake with itself, in memory.
+The node keeps what it read at the start: a changed file has no effect until a reload, or until the
+certificate is due for renewal. A new certificate must work wherever the old one did, so the node
+first tries it at both ends of a TLS handshake in memory.
 """
 
 from __future__ import annotations
@@ -78,7 +78,10 @@ class TlsPair:
         return min(chain, key=lambda each: each.not_valid_after_utc)
 
     def trusts(self, der: bytes) -> bool:
-        """Whether one of the authorities signed it, directly or through our own intermediates."""
+        """Whether a trusted authority has signed the certificate `der`.
+
+        It may have done so directly, or through an intermediate certificate of this node's chain.
+        """
         certificate = x509.load_der_x509_certificate(der)
         return bool(authorities_of(certificate, self.chain, self.authorities))
 
@@ -99,7 +102,10 @@ def read(files: TlsFiles) -> TlsPair:
 def read_chain(
     section: str, cert: Path, key: Path
 ) -> tuple[tuple[x509.Certificate, ...], bytes, bytes]:
-    """The certificates of a section, and they and the key in plain PEM; raises ConfigError."""
+    """Read the certificate file and the key file that a section of node.toml names.
+
+    Returns the certificates, the same certificates in PEM, and the key in PEM. Raises ConfigError.
+    """
     chain = tuple(read_file(read_certificates, cert, f"{section}.cert_file"))
     key_pem = private_pem(read_file(read_private_key, key, f"{section}.key_file"))
     return chain, to_pem(chain), key_pem
@@ -290,7 +296,10 @@ def missing_hosts(certificate: x509.Certificate, entry: NodeEntry) -> set[str]:
 
 
 def due_at(chain: Sequence[x509.Certificate]) -> dt.datetime:
-    """When the last third of the validity begins; an intermediate may shorten the validity."""
+    """Return when the certificate is due for renewal: after two thirds of its validity.
+
+    The validity ends earlier if an intermediate certificate expires first.
+    """
     ends = min(each.not_valid_after_utc for each in chain)
     return ends - (ends - in_use_from(chain[0])) / 3
 
@@ -305,7 +314,10 @@ def kubelet_links(config: NodeConfig) -> list[Path]:
 
 
 def is_due(chain: Sequence[x509.Certificate], entry: NodeEntry | None, now: dt.datetime) -> bool:
-    """Whether a timer renews this certificate, and its node looks for new files."""
+    """Whether the certificate is due for renewal, by its age or because it lacks a host name.
+
+    While it is due, the renewal timer replaces it, and the node looks for new files.
+    """
     return now >= due_at(chain) or (entry is not None and bool(missing_hosts(chain[0], entry)))
 
 

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from node.config.delivery import Tls
 
 MAX_CONTEXTS: Final = 1024
-"""Enough for 500 tenants whose issuers and webhooks all have authorities of their own."""
+"""The most TLS contexts that are cached. This is enough for 500 tenants whose issuers and webhooks
+all have their own CAs."""
 
 _loading: Final = threading.Lock()
 

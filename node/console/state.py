@@ -45,7 +45,8 @@ ASK_S: Final = 2.5
 """Time limit for one node's whole answer. Two round trips of the longest links take 0.8 s, and an
 overloaded node needs time too."""
 FRESH_S: Final = 0.5
-"""How long an answer is reused: pages ask every two seconds, and there may be many."""
+"""How long the result of a survey is reused. Each open console page asks every two seconds, and
+there may be many pages."""
 MAX_ANSWER_BYTES: Final = 1 << 20
 """The answer of 256 shards has some 200 KiB."""
 OK: Final = 200
@@ -56,7 +57,7 @@ check(FRESH_S < ASK_S, "console: an answer must not be reused for longer than as
 
 @dataclass(frozen=True)
 class ConsoleNode(NodeLine):
-    """The verdict on one node, and its own report."""
+    """One node as the console shows it: its judged state, and its own report if it answered."""
 
     reason: str
     """Why it does not answer; empty when it does."""
@@ -68,7 +69,7 @@ class ConsoleShard(ShardLine):
     """The verdict on one shard."""
 
     agree: str
-    """The same as `state_hash`."""
+    """Whether the replicas' state hashes agree. It has the same value as `state_hash`."""
 
 
 class ClusterState(Struct, frozen=True):

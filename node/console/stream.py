@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 MAX_STREAMS: Final = 32
 """Open console pages; each costs a socket."""
 PING_S: Final = 15.0
-"""Interval of comments on a quiet stream: proxies close idle connections after half a minute."""
+"""How often a comment line is sent on a quiet stream, because proxies close idle connections after
+half a minute."""
 RETRY_MS: Final = 2_000
 """How long a browser waits before it reconnects."""
 SEND_TIMEOUT_S: Final = 5.0
@@ -89,7 +90,7 @@ class Streams:
     async def _write(
         self, request: web.BaseRequest, response: web.StreamResponse, data: bytes
     ) -> None:
-        """Raises ConnectionError when the client is gone or does not read."""
+        """Send data to the client; raises ConnectionError if it is gone or does not read."""
         try:
             async with asyncio.timeout(SEND_TIMEOUT_S):
                 await response.write(data)
@@ -98,7 +99,7 @@ class Streams:
             raise ConnectionError("the client does not read") from None
 
     async def _wait(self) -> bool:
-        """True at a new event or when the streams close, False after PING_S."""
+        """Wait for a new event or for the streams to close; return False if PING_S passes first."""
         waits = {
             asyncio.ensure_future(self._events.changed()),
             asyncio.ensure_future(self._closing.wait()),
@@ -112,7 +113,10 @@ class Streams:
 
 
 def _after(request: web.BaseRequest) -> int:
-    """The event number to continue after; the header of a reconnecting browser has priority."""
+    """Return the number of the event after which the stream should continue.
+
+    The `Last-Event-ID` header of a reconnecting browser has priority over the query.
+    """
     resumed = request.headers.get("Last-Event-ID")
     pairs = list(request.query.items()) if resumed is None else [("after", resumed.strip())]
     return parse_query(pairs).after

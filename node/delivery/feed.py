@@ -1,7 +1,7 @@
-"""One tenant's view of this node's trail, for webhooks and for the cursor.
+"""Reads one tenant's events from the audit trail, for its webhook and for the events API.
 
-A position is a place in the log of a shard, so it means the same at every node. A read never
-passes a gap: the caller asks another node, or reports the gap.
+A position is a place in the log of a shard, so it means the same at every node. A read stops at a
+gap, where this node lacks events. The caller then asks another node, or reports the gap.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """All events of the tenant up to `end`; `gap` follows directly."""
+    """The result of one read: the tenant's events up to the position `end`.
+
+    If `gap` is set, this node lacks the events directly after `end`.
+    """
 
     lines: list[Line]
     end: Position
@@ -40,16 +43,19 @@ class Feed:
     tenant: str
 
     def head(self, shard: int) -> Position:
-        """Every event that the trail gets later has a higher position."""
+        """Return the position up to which the trail covers a shard; later events come after it."""
         newest = self.trail.positions.get(shard, self.oldest(shard))
         return max(newest, end_of(self.trail.through.get(shard, 0)))
 
     def oldest(self, shard: int) -> Position:
-        """Events up to this position were removed by retention, or lost in a restore."""
+        """Return the position up to which a shard's events were pruned, or lost in a restore."""
         return self.trail.pruned.get(shard, end_of(self.cluster.epoch * EPOCH_SPAN))
 
     def has_more(self, shard: int, after: Position) -> bool:
-        """Whether a gap, or an event of any tenant, follows; reads no disk."""
+        """Whether the trail has a gap, or an event of any tenant, after this position of a shard.
+
+        This does not read the disk.
+        """
         return self.trail.positions.get(shard, START) > after
 
     async def read(self, shard: int, after: Position, limit: int) -> Page:
@@ -73,7 +79,14 @@ class Feed:
             f"{self.cluster.cluster_id.hex[:8]}-{line.id}",
             f"account.{line.kind.replace('-', '_')}",
             line.at or line.time,
-            EventData(self.tenant, line.account, line.guesses_remaining, line.version, line.reason),
+            EventData(
+                self.tenant,
+                line.account,
+                line.guesses_remaining,
+                line.version,
+                line.reason,
+                line.undo_until,
+            ),
         )
 
     def missing(self, gap: Gap) -> Event:

@@ -12,7 +12,7 @@ import aiohttp
 from cluster.transport import http_client, names
 from cluster.transport.dial import failure_reason
 from node.config.trust import tls_context
-from node.delivery.loop import DeliveryError
+from node.delivery.loop import BusyError, DeliveryError, TooLargeError
 from node.delivery.retry_after import retry_after_s
 from node.monitoring.untrusted import cut
 
@@ -24,6 +24,11 @@ if TYPE_CHECKING:
 SEND_S: Final = 15.0
 """Time limit for one batch."""
 MAX_CONNECTIONS: Final = 16
+_ERRORS: Final[Mapping[int, type[DeliveryError]]] = {
+    HTTPStatus.REQUEST_ENTITY_TOO_LARGE: TooLargeError,
+    HTTPStatus.TOO_MANY_REQUESTS: BusyError,
+    HTTPStatus.SERVICE_UNAVAILABLE: BusyError,
+}
 
 
 class HttpClient:
@@ -47,7 +52,7 @@ class HttpClient:
             async with (
                 names.timeout_after_lookup(self._target.address, SEND_S),
                 self._session.post(
-                    self._target.address,
+                    http_client.as_written(self._target.address),
                     data=body,
                     headers=headers,
                     ssl=context or True,
@@ -63,7 +68,8 @@ class HttpClient:
             # The library's text quotes the answer, which may echo the Authorization header.
             raise DeliveryError(f"{self._host} sends no valid HTTP answer") from None
         if not (HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES or status in accept):
-            raise DeliveryError(f"{self._host} answers with HTTP status {status}", pause_s)
+            kind = _ERRORS.get(status, DeliveryError)
+            raise kind(f"{self._host} answers with HTTP status {status}", pause_s)
 
     async def aclose(self) -> None:
         """Close the connections."""

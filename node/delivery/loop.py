@@ -31,8 +31,19 @@ class DeliveryError(Exception):
         self.retry_after_s = min(retry_after_s, MAX_RETRY_AFTER_S)
 
 
+class TooLargeError(DeliveryError):
+    """The receiver said that the batch is too large for it."""
+
+
+class BusyError(DeliveryError):
+    """The receiver said that it takes no request now, whatever its size."""
+
+
 class Stream(Protocol):
-    """An ordered part of the trail, with a position and a receiver."""
+    """Lines or events of the audit trail that are delivered in order to one sink or webhook.
+
+    Its position says how far the delivery has come.
+    """
 
     async def wait(self) -> None:
         """Return when there may be something after the position."""
@@ -42,7 +53,7 @@ class Stream(Protocol):
 
 
 class ReceiverStatus:
-    """The backlog of one sink or webhook; records when its outage begins and ends."""
+    """Tracks the backlog of one sink or webhook, and records when its outages begin and end."""
 
     def __init__(self, name: str, events: EventLog) -> None:
         self._name = name
@@ -57,12 +68,12 @@ class ReceiverStatus:
         return now - min([now, *self._waiting_since.values()])
 
     def waiting(self, stream: Stream, written: str) -> None:
-        """The next line of the stream was written at this time (RFC 3339)."""
+        """Record when the stream's oldest undelivered line was written (RFC 3339)."""
         with suppress(ValueError):  # a damaged line
             self._waiting_since[stream] = dt.datetime.fromisoformat(written).timestamp()
 
     def failed(self, stream: Stream, reason: str) -> None:
-        """A batch was not delivered.
+        """Record that a batch of this stream was not delivered, and report an outage if it is new.
 
         An outage is recorded once for all streams. A stream that goes on failing after another
         one has recovered has a cause of its own, which is recorded too.
@@ -76,7 +87,7 @@ class ReceiverStatus:
         self._waiting_since.setdefault(stream, time.time())
 
     def advanced(self, stream: Stream) -> None:
-        """A batch was delivered."""
+        """Record that a batch of this stream was delivered, and report the end of an outage."""
         if self.failing == {stream}:
             self._events.record("delivery", f"{self._name} works again")
         if stream in self.failing:

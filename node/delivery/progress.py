@@ -30,7 +30,11 @@ class Progress(Struct, frozen=True, array_like=True):
     position: Position
 
     def merged(self, other: Progress) -> Progress:
-        """The further one; but a node that got the webhook later must not skip the backlog."""
+        """Return whichever of the two has advanced further, if they have the same `since_ms`.
+
+        Otherwise the one with the earlier `since_ms` wins, so that a node that learned of the
+        webhook later does not make the others skip undelivered events.
+        """
         return max(self, other, key=lambda each: (-each.since_ms, each.position))
 
 
@@ -50,12 +54,12 @@ _decoder = Decoder(Report)
 
 
 def encode_report(report: Report) -> bytes:
-    """The service frame."""
+    """Encode a report of a webhook's progress as a frame for other nodes."""
     return FRAME_PREFIX + msgspec.msgpack.encode(report)
 
 
 def decode_report(frame: bytes) -> Report | None:
-    """None for any other frame."""
+    """Decode a peer's report of a webhook's progress; return None for any other frame."""
     if not frame.startswith(FRAME_PREFIX):
         return None
     try:

@@ -27,7 +27,10 @@ def retry_after_s(headers: Mapping[str, str]) -> float:
 
 
 def _unix_time(date: str) -> int | None:
-    """An HTTP date is in UTC, also in its old form that names no time zone."""
+    """Convert an HTTP date to Unix time, or return None if it is invalid.
+
+    An HTTP date is in UTC, also in its old form that names no time zone.
+    """
     try:
         return calendar.timegm(parsedate_to_datetime(date).utctimetuple())
     except (ValueError, OverflowError):

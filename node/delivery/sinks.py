@@ -26,7 +26,7 @@ from node.audit.lines import Line, decode_line
 from node.config.delivery import Http, LogFile, Syslog
 from node.config.trust import tls_context
 from node.delivery.http import SEND_S, HttpClient
-from node.delivery.loop import DeliveryError, ReceiverStatus, delivery
+from node.delivery.loop import BusyError, DeliveryError, ReceiverStatus, TooLargeError, delivery
 from quorumvault_engines.durable_file import sync_directory
 from quorumvault_engines.inputs.values import join_address
 
@@ -44,13 +44,17 @@ BATCH_LINES: Final = 120
 SOCKET_S: Final = 5.0
 """Time limit for each operation on a syslog socket."""
 MAX_ANSWER_BYTES: Final = 1 << 16
-"""A syslog server sends only TLS messages."""
+"""The most bytes that are read from a syslog server at once. It sends only messages of TLS
+itself."""
 PRIORITY: Final = 13 * 8 + 5
 """Facility "log audit", severity "notice" (RFC 5424, 6.2.1)."""
 
 
 def _parsed(line: bytes) -> Line:
-    """A damaged line is delivered too, so that `audit verify` finds it in the copy."""
+    """Parse a line of the trail, or return a placeholder if it is damaged.
+
+    A damaged line is still delivered, so that `audit verify` finds it in the copy.
+    """
     try:
         return decode_line(line)
     except (ValueError, msgspec.DecodeError):
@@ -58,7 +62,10 @@ def _parsed(line: bytes) -> Line:
 
 
 def _check_file(path: Path) -> None:
-    """Creates nothing, because root may validate the configuration of another user."""
+    """Raise OSError unless a sink could append to this file.
+
+    The file is not created, because root may be validating the configuration of another user.
+    """
     try:
         if not stat.S_ISREG(path.stat().st_mode):
             raise OSError(errno.EINVAL, "Not a regular file")
@@ -70,7 +77,10 @@ def _check_file(path: Path) -> None:
 
 
 def _append(path: Path, lines: Sequence[bytes]) -> None:
-    """Open the file for each batch, so that a rotation needs no signal."""
+    """Append the lines to a sink's file durably.
+
+    The file is opened again for each batch, so that a log rotation needs no signal.
+    """
     _check_file(path)
     if not lines:
         return
@@ -102,10 +112,11 @@ def _send_local(path: str, lines: Sequence[bytes]) -> None:
 
 
 class _SyslogConnection:
-    """Carries one batch, with octet counting (RFC 5425, RFC 6587).
+    """A connection that sends one batch of audit lines to a syslog server.
 
-    Syslog has no acknowledgement. But a server that closes after us, without a reset, has read
-    everything. SSLSocket is not used, because its `unwrap` takes a fatal alert for a clean close.
+    Each message is preceded by its length (octet counting; RFC 5425, RFC 6587). Syslog has no
+    acknowledgement. But a server that closes after us, without a reset, has read everything.
+    SSLSocket is not used, because its `unwrap` takes a fatal alert for a clean close.
     """
 
     def __init__(self, destination: dial.Destination, channel: socket.socket) -> None:
@@ -174,7 +185,11 @@ def _send_and_close(channel: socket.socket, data: bytes) -> bytes:
 
 
 def _wait_for_tcp_acknowledgement(channel: socket.socket) -> None:
-    """Notice a server that had closed before the data arrived, such as a proxy without backend."""
+    """Wait until the server has acknowledged all sent bytes; raises OSError if it does not.
+
+    This detects a server that had closed before the data arrived, such as a proxy without a
+    backend.
+    """
     deadline = time.monotonic() + SOCKET_S
     while any(fcntl.ioctl(channel, termios.TIOCOUTQ, bytes(4))):
         if error := channel.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
@@ -249,11 +264,12 @@ async def probe_sink(sink: Sink) -> None:
 
 
 class SinkStream:
-    """The trail after the position of one sink."""
+    """Delivers to one sink the lines of the audit trail that it has not acknowledged yet."""
 
     def __init__(self, sink: Sink, trail: Trail, events: EventLog) -> None:
         self._name = sink.name
         self._trail = trail
+        self._batch_lines = BATCH_LINES
         self.status = ReceiverStatus(f"sink {sink.name}", events)
         self._writer = _writer(sink.target)
         self.duty = delivery("sinks", sink.name, self, self.status)
@@ -268,10 +284,23 @@ class SinkStream:
         await self._trail.wait(self._trail.consumers[self._name])
 
     async def send_next(self) -> bool:
-        """Send one batch, then save the position."""
-        batch = await self._trail.read(self._trail.consumers[self._name], BATCH_LINES)
+        """Send one batch, then save the position.
+
+        A failure may be due to the batch's size. So it halves the next batch, and each success
+        adds one line again. A busy sink is an exception, because it needs fewer requests.
+        """
+        batch = await self._trail.read(self._trail.consumers[self._name], self._batch_lines)
         lines = [line for _, line in batch]
         self.status.waiting(self, _parsed(lines[0]).time)
-        await self._writer.write(lines)
+        try:
+            await self._writer.write(lines)
+        except BusyError:
+            raise
+        except DeliveryError as error:
+            self._batch_lines = max(1, len(lines) // 2)
+            if isinstance(error, TooLargeError) and len(lines) > 1:
+                return False  # The sink works, so the smaller batch follows at once.
+            raise
+        self._batch_lines = min(self._batch_lines + 1, BATCH_LINES)
         await self._trail.acknowledge(self._name, batch[-1][0])
         return True

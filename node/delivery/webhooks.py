@@ -40,14 +40,13 @@ BATCH_S: Final = 10.0
 REPLY_S: Final = 0.5
 """Time for peers to reply; more than a round trip between continents."""
 STANDBY_S: Final = 1.0
-"""A follower waits this long for the leader, and as long again for each seat up to its own."""
+"""Before a follower sends events itself, it waits this long times one plus its seat number. So the
+leader sends first, and no two followers begin at once."""
 GAP_S: Final = 60.0
 """Time for a peer that has the missing events to restart, before a gap is reported."""
 SAVE_S: Final = 7.0
-"""A write of the progress waits this long, so that the steps of one delivery share it.
-
-A follower takes its last step after its wait for the leader, which is 6 s for the fifth seat.
-"""
+"""How long saving the progress is delayed, so that one write covers all steps of a delivery. A
+follower takes its last step after its wait for the leader, which is 6 s for the fifth seat."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +113,8 @@ class Webhook:
         self._supervisor = supervisor
         now_ms, shards = int(time.time() * 1000), range(feed.cluster.shards)
         self._first = {shard: Progress(now_ms, feed.head(shard)) for shard in shards}
-        """A new webhook begins with the next event."""
+        """The starting position in each shard if none is saved. A new webhook gets only future
+        events."""
         keeper = Duty("webhook-positions", self._keep, self._until_unsaved, subject=feed.tenant)
         self._duties = [supervisor.start(keeper)]
 
@@ -163,7 +163,7 @@ class Webhook:
 
 
 class ShardStream:
-    """The events of one tenant in one shard."""
+    """Delivers the events of one tenant in one shard to the tenant's webhook."""
 
     def __init__(self, webhook: Webhook, shard: int, progress: Progress) -> None:
         self._webhook = webhook
@@ -184,7 +184,10 @@ class ShardStream:
             await self._sleep
 
     def wake(self, quiet_until: Position = START) -> None:
-        """Look for events again. A stream that sleeps has none of its own up to `quiet_until`."""
+        """Wake the stream, so that it looks for events again.
+
+        If it was asleep, it skips to `quiet_until`, up to which the trail has no events for it.
+        """
         if self._sleep is not None and not self._sleep.done():
             self._sleep.set_result(None)
             self._advance(self.progress, quiet_until)

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 import msgspec
 
-from cluster.levels import LINK_5
 from node.evaluation.messages import (
     MAX_MESSAGES,
     Answer,
@@ -28,7 +27,6 @@ from node.evaluation.messages import (
     RegistrationShare,
     decode_frame,
     encode_frame,
-    for_link_4,
 )
 from node.refusals import Reason
 
@@ -53,7 +51,6 @@ class Exchange:
         metrics: counts frames that do not decode.
         route: the shard for `send`, given peer and record id; None if another worker of this node
             has the record.
-        link_version: that of the links to a peer.
 
     """
 
@@ -64,13 +61,11 @@ class Exchange:
         send: Callable[[NodeId, bytes, int | None], bool],
         metrics: Metrics,
         route: Callable[[NodeId, bytes], int | None],
-        link_version: Callable[[NodeId], int],
     ) -> None:
         self._node_id = node_id
         self._service = service
         self._send = send
         self._route = route
-        self._link_version = link_version
         self._metrics = metrics
         # Random, so that no answer to a request from before a restart is taken for a new one.
         self._numbers = itertools.count(secrets.randbits(48))
@@ -96,10 +91,6 @@ class Exchange:
         else:
             self._post(to, shard, message)
         return number
-
-    def carries_vouches(self, node: NodeId) -> bool:
-        """Whether a `VouchedShare` can pass between this node and that one."""
-        return node == self._node_id or self._link_version(node) >= LINK_5
 
     def cancel(self, number: int) -> None:
         """Cancel a request; does nothing if it is answered already."""
@@ -212,8 +203,6 @@ class Exchange:
 
     def _flush(self, to: NodeId, shard: int | None) -> None:
         messages = self._outbox.pop((to, shard), [])
-        if not self.carries_vouches(to):
-            messages = [for_link_4(each) for each in messages]
         for start in range(0, len(messages), MAX_MESSAGES):
             part = messages[start : start + MAX_MESSAGES]
             if self._send(to, encode_frame(part), shard):

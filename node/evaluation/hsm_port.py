@@ -15,7 +15,7 @@ class HsmPort(Protocol):
 
     @property
     def healthy(self) -> bool:
-        """The last health check succeeded."""
+        """Whether the HSM's last health check succeeded."""
         ...
 
     async def subset_prfs(self, registration_id: bytes) -> Sequence[tuple[bytes, bytes]]:

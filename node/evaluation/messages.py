@@ -20,7 +20,8 @@ Ke1 = Annotated[bytes, Meta(min_length=96, max_length=96)]
 AskNumber = Annotated[int, Meta(ge=0, lt=2**53)]
 MAX_MESSAGES: Final = 1024
 MAX_FRAME_BYTES: Final = 1 << 20
-"""A registration request has about 180 bytes, its share about 210, so 1,024 of them fit."""
+"""The largest frame. A registration request has about 180 bytes and its share about 210, so 1,024
+of them fit."""
 
 
 class AttemptAsk(Struct, frozen=True, array_like=True, tag="attempt", forbid_unknown_fields=True):
@@ -76,7 +77,7 @@ class RegistrationShare(
 
 
 class VouchedShare(RegistrationShare, frozen=True, tag="vouched-share"):
-    """The share of a node that vouches for the record's first era (I7); from link 5 on."""
+    """A registration share whose node also confirms that the account never had a key (I7)."""
 
     voters: tuple[int, ...]
     """The voters of the record's shard as the node has applied them, ascending."""
@@ -104,13 +105,6 @@ class ShareFrame(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fie
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = Decoder(ShareFrame)
-
-
-def for_link_4(message: Message) -> Message:
-    """The message without what a node of 0.9.0 could not decode."""
-    if isinstance(message, VouchedShare):
-        return RegistrationShare(*msgspec.structs.astuple(message)[:-1])
-    return message
 
 
 def encode_frame(messages: list[Message]) -> bytes:

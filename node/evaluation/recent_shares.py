@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 KEEP_S: Final = 30.0
 """The default time limit of a client's call."""
 MAX_SHARES: Final = 4096
-"""They take about 5 MB."""
+"""The most shares that are cached. They take about 5 MB."""
 
 T = TypeVar("T")
 

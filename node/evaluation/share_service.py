@@ -58,7 +58,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Scheme:
-    """This node's place in the threshold scheme."""
+    """This node's seat in its vault, the number of seats, and how many shares are needed."""
 
     cluster_id: UUID
     seat: int
@@ -114,7 +114,10 @@ class ShareService:
                 assert_never(verdict)
 
     async def _verdict(self, record_id: RecordId, era: Era, attempt: AttemptId) -> ShareVerdict:
-        """The host's verdict within MAX_WAIT_S; `Wait` after that."""
+        """Wait for the Raft host to decide whether this node may give a share for the attempt.
+
+        Returns `Wait` if it has not decided within MAX_WAIT_S.
+        """
         verdict = self._host.share_verdict(record_id, era, attempt)
         if not isinstance(verdict, Wait):
             return verdict

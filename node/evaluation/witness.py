@@ -1,4 +1,4 @@
-"""The witness file: a line for each share given or refused, and for each combined evaluation.
+"""The witness file, a log for tests of each share given or refused and each combined evaluation.
 
 A line is written before the share leaves the node, so that a checker can count what was really
 evaluated (I1, I5): an attempt is evaluated when three distinct seats gave shares. Each line is one
@@ -25,7 +25,10 @@ Result = Literal["given", "refused", "combined"]
 
 
 class Line(Struct, frozen=True):
-    """One line; ids and hashes are lower-case hex, or empty."""
+    """One entry of the witness file, a log for tests: a share given or refused, or an evaluation.
+
+    Ids and hashes are lower-case hex, or empty.
+    """
 
     t_ns: int
     node: int
@@ -71,7 +74,7 @@ class WitnessFile:
         element: bytes = b"",
         seats: Sequence[int] = (),
     ) -> None:
-        """Write one line."""
+        """Append an entry about a share or a combined evaluation, if there is a witness file."""
         if self._file is None:
             return
         line = Line(

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import duties
 from cluster.raft.alarms import critical_runbook
 from cluster.transport.certificates import AUTHORITY_NOTICE_DAYS
+from node.monitoring import removals
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import OVERLOADED, SYNC, Alarm, ranges, restart_advice, unseen
 from quorumvault_engines.text import printable
@@ -31,23 +32,28 @@ LAG_ENTRIES: Final = 5_000
 RTT_MS: Final = 400
 FSYNC_MS: Final = 500
 LOOP_MS: Final = 1_000
-"""Limit for the longest delay in 10 s, so it is higher than that of the alert, which uses a
-percentile. An election timeout is as long.
-"""
+"""The alarm threshold for the longest delay of the event loop within 10 s. It equals the election
+timeout. The alert's threshold is lower, because the alert uses a percentile."""
+CPU_WAIT: Final = 0.5
+CPU_LOOP_MS: Final = 250
+"""A node is short of CPU time if it exceeds both CPU_WAIT and this delay of its event loop. On a
+machine that is merely busy, a node waits often, but never for long."""
 CLOCK_S: Final = 10
-"""More than collecting the reports takes, and well below the leeway of tokens."""
+"""How far a node's clock may differ from the others before an alarm. This is longer than collecting
+the reports takes, and well below the tolerance for the times in tokens."""
 MIN_CLOCKS: Final = 3
 """Of two clocks that differ, either may be the wrong one."""
 TICKET_DAYS: Final = 30
 PAGE_DAYS: Final = 7
 LATE_SHARE: Final = 0.25
-"""ACME clients renew a certificate when a third or half of its lifetime is left."""
+"""A public certificate's renewal is overdue only if at most this fraction of its lifetime is left.
+ACME clients renew a certificate when a third or a half is left."""
 MAX_LINE: Final = 200
 
 WITH_OWN_ALARM: Final = frozenset({"files", "hsm", "serving", "disk", "state-hash"})
 """Checks whose failure has an alarm of its own."""
 NEED_MAJORITY: Final = frozenset({"raft", "quorum", "share-givers"})
-"""Checks that fail on every node that does not reach a majority."""
+"""The checks that always fail on a node that cannot reach a majority."""
 SHORTAGES: Final = {
     "hsm": "the HSMs are at their limit",
     "cpu": "CPU time is short",
@@ -61,11 +67,14 @@ def alarms(
     shards: Sequence[ShardLine],
     links: Reachability,
     backup: BackupLine,
+    *,
+    keys: int | None,
 ) -> list[Alarm]:
     """All alarms; each text has at most MAX_LINE characters."""
     answering = [node for node in nodes if node.reachable]
     found = [*_of_silent(nodes)]
-    found += [*_of_shards(shards), *_of_links(answering, links), *_of_clocks(answering, reports)]
+    found += [*_of_shards(shards), *_of_links(answering, reports, links)]
+    found += _of_clocks(answering, reports)
     found += _of_readiness(nodes, shards, links)
     found += _of_refused_tenants([reports[node.node] for node in answering if node.ready], links)
     found += [*_of_overload(reports), *_of_authority(reports)]
@@ -100,7 +109,7 @@ def alarms(
         found += _of_certificates(node, report)
     # A thief can choose the node, so the weakest settings are the vault's.
     found += [Alarm("critical", text, "SettingsDiffer") for text in unequal_settings(reports)]
-    found += _of_backup(backup)
+    found += [*_of_backup(backup), *_of_removals(reports, keys)]
     versions = sorted({describe(report.version, report.commit) for report in reports.values()})
     if len(versions) > 1:
         text = f"the nodes run different versions: {', '.join(versions)}"
@@ -109,7 +118,10 @@ def alarms(
 
 
 def unequal_settings(reports: Mapping[int, StatusReport]) -> Iterator[str]:
-    """One line for the settings that divide the nodes in the same way."""
+    """Yield messages about the settings that must be equal on all nodes, but differ.
+
+    Settings that differ between the same groups of nodes share one message.
+    """
     nodes: dict[str, dict[str, list[int]]] = {}
     for node in sorted(reports):
         for name, digest in reports[node].settings.items():
@@ -137,18 +149,34 @@ def _of_silent(nodes: Sequence[NodeLine]) -> Iterator[Alarm]:
 
 
 def _of_backup(backup: BackupLine) -> Iterator[Alarm]:
-    """These alarms do not degrade the vault, because it serves as before and may be restarted."""
+    """Yield the alarms about lost, old or missing backups.
+
+    They do not mark the vault as degraded, because it serves as before and may be restarted.
+    """
     if backup.lost_age_s is not None:
         yield Alarm("critical", f"backup: {backup.text}", "BackupLost", degrades=False)
     if backup.state in ("old", "missing"):
         yield Alarm("warning", f"backup: {backup.text}", "BackupOld", degrades=False)
 
 
-def _of_overload(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
-    """One alarm for each resource that is short.
+def _of_removals(reports: Mapping[int, StatusReport], keys: int | None) -> Iterator[Alarm]:
+    """Yield an alarm for each tenant with unusually many deleted or replaced keys.
 
-    It does not degrade the vault, because the rolling restart that adds capacity waits for a
-    healthy vault at each step.
+    The alarm lasts three hours. It does not mark the vault as degraded, because that would hold up
+    restarts.
+    """
+    for tenant, periods in removals.merged(each.removals for each in reports.values()).items():
+        if removals.is_unusual(periods, keys):
+            count = f"{removals.total(periods)[0]:,} keys of tenant {printable(tenant)}"
+            text = f"{count} were deleted or replaced within the last three hours"
+            yield Alarm("critical", text, "MassDeletion", degrades=False)
+
+
+def _of_overload(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
+    """Yield one alarm for each resource whose shortage makes nodes refuse calls.
+
+    The alarm does not mark the vault as degraded, because the rolling restart that adds capacity
+    waits for a healthy vault at each step.
     """
     nodes: dict[str, list[int]] = {}
     for node in sorted(reports):
@@ -179,7 +207,10 @@ def _of_shards(shards: Sequence[ShardLine]) -> Iterator[Alarm]:
 def _of_readiness(
     nodes: Sequence[NodeLine], shards: Sequence[ShardLine], links: Reachability
 ) -> Iterator[Alarm]:
-    """Raft works, but too few nodes serve clients, even if all unseen ones do."""
+    """Yield an alarm if Raft works, but too few nodes are ready to serve clients.
+
+    Nodes that are running but sent no report are assumed to be ready.
+    """
     ready, needed = sum(node.ready for node in nodes), links.members // 2 + 1
     if ready + len(unseen(nodes)) < needed and shards and all(line.served for line in shards):
         text = f"{ready} of {links.members} nodes are ready, and clients need {needed}"
@@ -187,7 +218,7 @@ def _of_readiness(
 
 
 def _of_refused_tenants(ready: Sequence[StatusReport], links: Reachability) -> Iterator[Alarm]:
-    """Enough nodes are ready, but too few of them can verify a tenant's tokens."""
+    """Yield an alarm for each tenant whose tokens too few of the ready nodes can verify."""
     lacking: Counter[str] = Counter()
     for report in ready:
         lacking.update({each.name for each in report.jwks_failures if not each.keys})
@@ -199,14 +230,24 @@ def _of_refused_tenants(ready: Sequence[StatusReport], links: Reachability) -> I
 
 
 def _of_disks(reports: Mapping[int, StatusReport], links: Reachability) -> Iterator[Alarm]:
-    """A call waits for the fastest majority, so slow disks matter once that includes one."""
+    """Yield an alarm if the nodes with fast disks are no longer a majority.
+
+    A call waits only for the fastest majority, so fewer slow disks do not delay it.
+    """
     lagging = sorted(node for node, report in reports.items() if report.lagging_disk)
-    if lagging and len(reports) - len(lagging) <= links.members // 2:
+    if not lagging or len(reports) - len(lagging) > links.members // 2:
+        return
+    if all(_is_short_of_cpu(reports[node]) for node in lagging):
+        text = f"every call waits for node {ranges(lagging)}, where CPU time is short"
+        yield Alarm("warning", text, "CpuShort")
+    else:
         text = f"every call waits for a slow disk: writes take {FSYNC_MS} ms or more"
         yield Alarm("warning", f"{text} on node {ranges(lagging)}", "DiskSlow")
 
 
-def _of_links(answering: Sequence[NodeLine], links: Reachability) -> Iterator[Alarm]:
+def _of_links(
+    answering: Sequence[NodeLine], reports: Mapping[int, StatusReport], links: Reachability
+) -> Iterator[Alarm]:
     """One alarm for a node that does not reach a majority, else one for each broken link."""
     for node in answering:
         if node.state == "cut off":
@@ -229,7 +270,26 @@ def _of_links(answering: Sequence[NodeLine], links: Reachability) -> Iterator[Al
             yield Alarm("warning", text, "PeerLinkDown")
         elif (rtt_ms := links.rtt_ms(one.node, other.node)) > RTT_MS:
             text = f"the link between {one.name} and {other.name} is slow: {rtt_ms:.0f} ms"
-            yield Alarm("warning", text, "PeerSlow", degrades=False)
+            causes = _of_cpu(one, reports[one.node]) + _of_cpu(other, reports[other.node])
+            yield from causes or [Alarm("warning", text, "PeerSlow", degrades=False)]
+
+
+def _is_short_of_cpu(report: StatusReport) -> bool:
+    return report.cpu_wait > CPU_WAIT and report.loop_lag_ms > CPU_LOOP_MS
+
+
+def _of_cpu(node: NodeLine, report: StatusReport) -> list[Alarm]:
+    """Return an alarm if the node is short of CPU time.
+
+    It replaces the node's other alarms about slowness, because such a node measures everything as
+    slow.
+    """
+    if not _is_short_of_cpu(report):
+        return []
+    text = (
+        f"{node.name} is short of CPU time: it waits for a core {report.cpu_wait:.0%} of the time"
+    )
+    return [Alarm("warning", text, "CpuShort", degrades=False)]
 
 
 def _of_clocks(
@@ -253,7 +313,10 @@ def _of_clocks(
 def _of_cluster_file(
     node: NodeLine, report: StatusReport, revision: int, level: int
 ) -> Iterator[Alarm]:
-    """The node has missed a change; `revision` and `level` are the highest of all nodes."""
+    """Yield an alarm if the node's cluster file has an old revision, and one for an old level.
+
+    `revision` and `level` are the highest of all nodes.
+    """
     if report.revision < revision:
         text = f"has revision {report.revision} of the cluster file, but others have {revision}"
         if needs_sync := report.level == level:  # otherwise the next alarm names the command
@@ -274,7 +337,7 @@ def _of_tenants(node: NodeLine, report: StatusReport) -> Iterator[Alarm]:
 def _of_replica(
     node: NodeLine, report: StatusReport, shards: Sequence[ShardLine]
 ) -> Iterator[Alarm]:
-    """The shards in which the node does not vote, or gives no shares."""
+    """Yield alarms about the shards in which the node does not vote, or gives no shares."""
     mute = [s.shard for s in shards if s.leader is not None and node.node not in s.voters]
     if mute:
         text = f"{node.name} has no vote in shard {ranges(mute)}"
@@ -335,11 +398,13 @@ def _of_performance(
         yield Alarm("warning", text, "ReplicaLags", degrades=False)
     if report.loop_lag_ms > LOOP_MS:
         text = f"{node.name}: its event loop was {report.loop_lag_ms / 1000:.1f} s late"
-        yield Alarm("warning", text, "EventLoopSlow", degrades=False)
+        yield from _of_cpu(node, report) or [
+            Alarm("warning", text, "EventLoopSlow", degrades=False)
+        ]
     disk = report.checks.get("disk")
     if (report.fsync_p99_ms or 0.0) > FSYNC_MS and (disk is None or disk.ok):
         text = f"{node.name}: its disk is slow: the p99 of fsync is {report.fsync_p99_ms:.0f} ms"
-        yield Alarm("warning", text, "DiskSlow", degrades=False)
+        yield from _of_cpu(node, report) or [Alarm("warning", text, "DiskSlow", degrades=False)]
 
 
 def _of_authority(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
@@ -352,7 +417,10 @@ def _of_authority(reports: Mapping[int, StatusReport]) -> Iterator[Alarm]:
 
 
 def is_renewal_late(days_left: int, share_left: float | None) -> bool:
-    """Judge a public certificate, which may last only days."""
+    """Whether a public certificate should have been renewed by now.
+
+    The remaining fraction of its lifetime counts too, because it may be valid for only a few days.
+    """
     return days_left < PAGE_DAYS and (share_left is None or share_left <= LATE_SHARE)
 
 

@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from node.monitoring.health import HealthInputs
 
 WARNING_SHARE: Final = 0.7
-"""As in the alert."""
+"""The fraction of a limit at which to warn. The alert CapacityLimit uses the same value."""
 
 
 def used_shares(inputs: HealthInputs) -> dict[str, float]:
-    """For each limit, the share of it that the fullest shard or store uses."""
+    """Return, for each capacity limit, the fraction that the fullest shard or store uses."""
     groups, space = inputs.status.groups, inputs.space
     return {
         "shard-bytes": max(each.restored_bytes for each in groups) / MAX_SNAPSHOT_BYTES,

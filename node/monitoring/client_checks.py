@@ -6,7 +6,7 @@ answers every client that arrives. `node.status.self_check` makes the measuremen
 
 from __future__ import annotations
 
-from statistics import median_low
+from statistics import median_high, median_low
 from typing import TYPE_CHECKING, Final
 
 from cluster.types import Access
@@ -26,9 +26,10 @@ MAX_CLOCK_OFFSET_S: Final = 30
 
 
 def access(failed: Collection[str], tenants: Collection[TenantLine]) -> Access:
-    """What the failed readiness checks mean for the grace period, beyond what the host sees.
+    """Return whether all, some or no clients can use this node, given its failed checks.
 
-    A fault that may spare some clients must not pause the period for ever.
+    The Raft host needs this for the grace period of deleted keys, and cannot see these faults
+    itself. A fault that may spare some clients must not pause that period for ever.
     """
     if "serving" in failed or (tenants and not any(each.keys for each in tenants)):
         return Access.CLOSED
@@ -44,6 +45,15 @@ def clock_offset_s(ahead_of_peers_s: Collection[float], members: int) -> float:
     this clock is wrong: two wrong or dishonest peers cannot, even if the other two are down.
     """
     return median_low([*ahead_of_peers_s, *[0.0] * (members - len(ahead_of_peers_s))])
+
+
+def median_offset_s(ahead_of_peers_s: Collection[float], members: int) -> float | None:
+    """Like `clock_offset_s`, but only of the clocks that were read; None without a majority.
+
+    It decides when keys are purged, so a missing peer must not count as agreeing with this clock.
+    """
+    offsets = [0.0, *ahead_of_peers_s]
+    return median_high(offsets) if len(offsets) > members // 2 else None
 
 
 def clock_problem(offset_s: float) -> str:

@@ -16,6 +16,7 @@ from prometheus_client.registry import Collector
 from cluster.storage.disk_space import SpaceLevel
 from hsm.requests import Operation, OperationStats
 from node.monitoring.capacity import used_shares
+from node.monitoring.removals import WINDOWS, RecentRemovals, total
 from node.monitoring.usable import Fitness
 
 if TYPE_CHECKING:
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from node.config.running import RunningConfig
     from node.monitoring.health import HealthCheck, HealthInputs
     from node.monitoring.status_report import TenantLine
-    from node.monitoring.worker_report import ListenerReport
+    from node.monitoring.worker_report import Activity, ListenerReport
 
     Samples = Iterable[tuple[tuple[object, ...], float]]  # pairs of label values and number
 
@@ -77,10 +78,15 @@ _gauge = partial(_metric, GaugeMetricFamily)
 _counter = partial(_metric, CounterMetricFamily)
 
 
-def loop_metric(lag_ms: float) -> Metric:
-    """The histogram of all workers hides a slow one, which has fewer ticks than the others."""
+def loop_metrics(activity: Activity) -> Iterator[Metric]:
+    """Yield the delay of the event loop and the wait for a core, both of the worst worker.
+
+    The histogram of all workers hides a slow one, because it has fewer ticks than the others.
+    """
     text = "Longest delay of any worker's event loop in the last 10 s."
-    return _gauge("loop_late_max_seconds", text, lag_ms / 1000)
+    yield _gauge("loop_late_max_seconds", text, activity.loop_lag_ms / 1000)
+    text = "Largest fraction of the last 10 s in which a worker's event loop waited for a core."
+    yield _gauge("cpu_wait_ratio", text, activity.cpu_wait)
 
 
 def duty_metrics(supervisor: Supervisor) -> Iterator[Metric]:
@@ -242,6 +248,21 @@ def tenant_metrics(tenants: Sequence[TenantLine]) -> Iterator[Metric]:
     )
 
 
+def removal_metrics(recent: RecentRemovals) -> Iterator[Metric]:
+    """Yield each tenant's recent key removals and logins, for the alert MassDeletion."""
+    totals = {
+        (tenant, window): total(recent.last(tenant, length))
+        for tenant in recent.tenants
+        for window, (length, _) in WINDOWS.items()
+    }
+    for place, (name, what) in enumerate(
+        (("removals", "Deletions and replacements of keys"), ("logins", "Accepted proofs"))
+    ):
+        text = f"{what} at this node in the window (20m or 3h), which moves every five minutes."
+        samples = [(labels, counts[place]) for labels, counts in totals.items()]
+        yield _gauge(f"tenant_recent_{name}", text, samples, "tenant", "window")
+
+
 def certificate_metrics(running: RunningConfig, backup: dt.datetime | None) -> Iterator[Metric]:
     """When the certificates in use expire; for several authorities, the earliest date."""
     pair = running.pair
@@ -359,6 +380,8 @@ def _shard_metrics(status: HostStatus) -> Iterator[Metric]:
         "shard",
         "state",
     )
+    text = "Deleted keys that an undo can still bring back, in the whole vault."
+    yield _gauge("hidden_keys", text, [((x.shard,), x.hidden_keys) for x in groups], "shard")
     for name, text, flags in (
         (
             "catching_up",

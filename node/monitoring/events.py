@@ -164,7 +164,7 @@ class EventLog:
         peer: int | None = None,
         **facts: str | float,
     ) -> None:
-        """Add an event; `facts` go only into the log."""
+        """Add an event. Further keyword arguments appear only in its log line."""
         self._report_omitted(kind)
         if self._throttles[kind].admit():
             self._add(kind, text, level, shard=shard, peer=peer, **facts)

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 MAX_AGE_S: Final = 0.5
 """How long a result is reused; probes come every few seconds."""
 ELECTION_S: Final = 3.0
-"""A shard counts as led for this long after it last had a leader: requests wait up to 8 s for the
-next one, so a handover refuses no client."""
+"""How long a shard still counts as having a leader after it has lost one. Requests wait up to 8 s
+for the next leader, so no client is refused during a change of leader."""
 STALL_S: Final = 3.0
 """For this long a follower may apply nothing although its leader has committed more."""
 
@@ -70,7 +70,7 @@ class HealthInputs:
 
     @property
     def is_short(self) -> bool:
-        """The disk or the store is nearly full, or full (cluster.storage.disk_space)."""
+        """Whether the disk or the store is nearly full, or full."""
         return self.status.room is not SpaceLevel.ENOUGH
 
 
@@ -196,7 +196,10 @@ class Health:
         return self._result
 
     def _is_stalled(self, group: GroupReport, now: float) -> bool:
-        """A node that is behind when it starts gets no STALL_S."""
+        """Whether a shard lags behind its leader and has applied nothing for STALL_S.
+
+        A shard that lags when the node starts counts as stalled at once, until it makes progress.
+        """
         applied, since = self._progress.get(group.shard, (group.applied, float("-inf")))
         if group.applied > applied or group.applied >= group.leader_commit:
             since = now

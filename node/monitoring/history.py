@@ -12,7 +12,7 @@ from node.monitoring.status_report import Bucket, Counts
 
 BUCKET_S: Final = 10
 BUCKETS: Final = 90
-"""Both as in the console's rates.js."""
+"""The number of periods that are kept. This and BUCKET_S must match the console's rates.js."""
 START_S: Final = 30.0
 """For at most this long, a node that was never ready counts as starting."""
 
@@ -45,7 +45,10 @@ class History:
         bucket.unready_s = round((bucket.unready_s or 0) + (0 if is_ready else elapsed_s), 3)
 
     def _add_exhaustions(self, change: int) -> None:
-        """An exhaustion that is undone leaves the newest bucket that has one."""
+        """Add a change in the number of accounts that have used their last guess.
+
+        A negative change is subtracted from the newest buckets whose count is above zero.
+        """
         for bucket in reversed(self.buckets):
             total = bucket.exhaustions + change
             bucket.exhaustions, change = max(0, total), min(0, total)

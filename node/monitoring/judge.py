@@ -56,12 +56,13 @@ def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | S
     shards = [_shard_line(shard, groups[shard], reports, unseen, links) for shard in sorted(groups)]
     nodes = [_node_line(place, answers[place.node], shards, links) for place in places]
     backup = _with_loss(_backup_line(reports.values()), reports.values())
-    found = alarms(nodes, reports, shards, links, backup)
+    counted = [line.keys for line in shards if line.keys is not None]
+    keys = sum(counted) if shards and len(counted) == len(shards) else None
+    found = alarms(nodes, reports, shards, links, backup, keys=keys)
     why = [alarm.text for alarm in found if alarm.degrades]
     verdict: Verdict = "degraded" if why else "healthy"
     if not any(line.served for line in shards):
         verdict = "no-quorum"
-    keys = [line.keys for line in shards if line.keys is not None]
     limits = (each for report in reports.values() for each in report.capacity.items())
     return Overview(
         verdict=verdict,
@@ -71,13 +72,16 @@ def judge(places: Sequence[NodeLocation], answers: Mapping[int, StatusReport | S
         shards=shards,
         alarms=sorted(found, key=lambda alarm: alarm.severity != "critical"),
         backup=backup,
-        keys=sum(keys) if shards and len(keys) == len(shards) else None,
+        keys=keys,
         capacity=max((Capacity(used, name) for name, used in limits), default=None),
     )
 
 
 def _backup_line(reports: Iterable[StatusReport]) -> BackupLine:
-    """Take the median, because a node that was unavailable has missed the latest news."""
+    """Return the age of the newest backup, as the median of what the nodes report.
+
+    The median is used because a node that was unavailable may not know of the newest backup.
+    """
     ages = [
         max(0.0, each.clock_s - each.backup_at_s) if each.backup_at_s else inf
         for each in reports
@@ -227,7 +231,7 @@ def _node_line(
 
 
 def _state(report: StatusReport, links: Reachability) -> tuple[NodeState, str]:
-    """The state of a node that answers, and why."""
+    """Return the state of a node that answers, such as "drained", and the reason for it."""
     if links.is_cut_off(report.node):
         reached = len(links.reached(report.node))
         return "cut off", f"it reaches only {reached} of {links.members - 1} other nodes"

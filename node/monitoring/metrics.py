@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from functools import cache
 from itertools import product
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, get_args
 
 from prometheus_client import (
     CollectorRegistry,
@@ -21,8 +21,10 @@ from prometheus_client.platform_collector import PlatformCollector
 from prometheus_client.process_collector import ProcessCollector
 
 from cluster.api import Applied, NotAppended, Unknown
+from cluster.state_machine.apply import KeyChange
 from cluster.state_machine.commands import OutcomeStatus
-from node.monitoring.collectors import ScrapeCollector
+from node.monitoring.collectors import ScrapeCollector, removal_metrics
+from node.monitoring.removals import RecentRemovals
 from node.monitoring.status_report import Counts
 from node.problems import KINDS as PROBLEM_KINDS
 from node.problems import Charged, Code
@@ -38,15 +40,18 @@ if TYPE_CHECKING:
     from cluster.state_machine.commands import ChargeOutcome
 
 BUCKETS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8)
-"""From one LAN round trip to beyond every deadline."""
+"""The histogram buckets for requests. They range from one LAN round trip to beyond every
+deadline."""
 COMMIT_BUCKETS_S: Final = (
     *(0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512),
     *(1.0, 2.0, 5.0, 10.0, 30.0),
 )
-"""From a good NVMe to the 2 s of a slow disk and the 30 s after which the node exits."""
+"""The histogram buckets for disk commits. They range from a good NVMe disk to the 2 s of a slow
+disk, and the 30 s after which the node exits."""
 WRITES_BUCKETS: Final = (1, 4, 16, 64, 256, 1024, 4096)
 LATE_BUCKETS_S: Final = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
-"""A tick is 100 ms; an election begins after 1 s."""
+"""The histogram buckets for the delay of a tick. A tick comes every 100 ms, and an election begins
+after 1 s."""
 CHARGE_OUTCOMES: Final = (
     OutcomeStatus.DONE,
     OutcomeStatus.REPLAYED,
@@ -69,13 +74,16 @@ class Metrics:
     def __init__(self, *, version: str, seats: Iterable[int], commit: str = "") -> None:
         disable_created_metrics()  # type: ignore[no-untyped-call]  # a second series per counter
         self._series = cache(lambda metric, *labels: metric.labels(*labels))
-        """`labels` costs more than the counting."""
+        """Caches each metric's series by its labels, because `labels` is slower than counting."""
         self._answered: dict[str, int] = {}
         self._charged = 0
-        """Both are read every second, and `collect` costs more than counting twice."""
+        """This and `_answered` duplicate Prometheus counters. They are read every second, and
+        counting twice is cheaper than calling `collect`."""
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
         PlatformCollector(registry=self.registry)
+        self.removals = RecentRemovals()
+        self.collect(lambda: removal_metrics(self.removals))
         self._add_requests()
         self._add_shares(seats)
         self._add_disk_and_loop()
@@ -137,7 +145,14 @@ class Metrics:
             "tenant",
             "result",
         )
-        self.tenant_proofs = self._counter(
+        self._tenant_key_changes = self._counter(
+            "tenant_key_changes",
+            "Keys that were deleted, deleted-finally, replaced, or brought back (undone) through "
+            "this node. Moves and the accounts of the probe and the load tools do not count.",
+            "tenant",
+            "change",
+        )
+        self._tenant_proofs = self._counter(
             "tenant_proofs", "Accepted proofs of a right password, including repeats.", "tenant"
         )
         self.tenant_sign_in_refusals = self._counter(
@@ -151,7 +166,10 @@ class Metrics:
         """Begin the counters of these tenants at 0, unless they exist."""
         for name in names:
             self.tenant_requests.labels(name)
-            self.tenant_proofs.labels(name)
+            self._tenant_proofs.labels(name)
+            self.removals.tenants.setdefault(name, {})
+            for change in get_args(KeyChange):
+                self._tenant_key_changes.labels(name, change)
             self._tenant_last_guesses.labels(name)
             self._tenant_not_registered.labels(name)
             self._tenant_tokens.labels(name, "accepted")
@@ -206,7 +224,7 @@ class Metrics:
         self._commit_writes = self._histogram(
             "disk_commit_writes", "Writes per disk commit.", WRITES_BUCKETS
         )
-        self._late = self._histogram(
+        self._tick_delays = self._histogram(
             "loop_late_seconds", "Delay of each 100 ms tick of the event loop.", LATE_BUCKETS_S
         )
 
@@ -219,6 +237,16 @@ class Metrics:
     def token(self, tenant: str, result: str) -> None:
         """Count a user's token as accepted, or as refused for a claim."""
         self._series(self._tenant_tokens, tenant, result).inc()
+
+    def proof(self, tenant: str) -> None:
+        """Count an accepted proof."""
+        self._series(self._tenant_proofs, tenant).inc()
+        self.removals.count(tenant, logins=1)
+
+    def key_change(self, tenant: str, change: KeyChange) -> None:
+        """Count a deletion, a replacement or an undo."""
+        self._series(self._tenant_key_changes, tenant, change).inc()
+        self.removals.count(tenant, removals=int(change != "undone"))
 
     def share(self, kind: str, result: str) -> None:
         """Count a share given or refused: a kind of KINDS, a result of SHARE_RESULTS."""
@@ -248,8 +276,8 @@ class Metrics:
         self._commit_writes.observe(writes)
 
     def late(self, seconds: float) -> None:
-        """Record by how much a tick of the event loop was late."""
-        self._late.observe(seconds)
+        """Record the delay of one tick of the event loop."""
+        self._tick_delays.observe(seconds)
 
     def answered(self) -> dict[str, int]:
         """Finished client requests by problem code, or "ok"."""

@@ -13,11 +13,15 @@ if TYPE_CHECKING:
     from node.monitoring.status_report import PeerLine, StatusReport
 
 FRESH_MS: Final = 2_000.0
-"""A node silent for longer does not count as a share server either (cluster.limits)."""
+"""How recent a node's last frame must be for the node to count as heard. The choice of share
+servers uses the same limit (cluster.limits)."""
 
 
 class Reachability:
-    """The links between the nodes that answer; `members` is the number of all nodes."""
+    """Tells from the nodes' status reports which nodes can reach each other.
+
+    `members` is the number of all nodes, including those that sent no report.
+    """
 
     def __init__(self, reports: Mapping[int, StatusReport], members: int) -> None:
         self._peers: dict[int, dict[int, PeerLine]] = {
@@ -32,8 +36,11 @@ class Reachability:
         return peer is not None and _is_fresh(peer)
 
     def is_running(self, node: int) -> bool:
-        """`node` answers, or a majority of the answering nodes hears it."""
-        return node in self._peers or self._most_say(node, _is_fresh)
+        """`node` answers, or a majority of the answering nodes has a link to it and hears it.
+
+        The links of a process close as soon as it ends, while its last frames still seem fresh.
+        """
+        return node in self._peers or self._most_say(node, _is_in_contact)
 
     def gives_shares(self, node: int) -> bool:
         """A majority of the answering nodes uses `node` as a share server.
@@ -41,7 +48,7 @@ class Reachability:
         The word of a lone node is not enough, or it could hide that the four others are dead.
         """
         return len(self._peers) > 1 and self._most_say(
-            node, lambda peer: peer.connected and _is_fresh(peer) and peer.share_giver
+            node, lambda peer: _is_in_contact(peer) and peer.share_giver
         )
 
     def _most_say(self, node: int, holds: Callable[[PeerLine], bool]) -> bool:
@@ -51,7 +58,7 @@ class Reachability:
     def reached(self, node: int) -> list[int]:
         """The other nodes with which `node` exchanges frames, according to its own report."""
         peers = self._peers[node].values()
-        return [peer.node for peer in peers if peer.connected and _is_fresh(peer)]
+        return [peer.node for peer in peers if _is_in_contact(peer)]
 
     def in_minority(self, node: int) -> bool:
         """`node` and the nodes that it reaches are not a majority."""
@@ -98,3 +105,7 @@ class Reachability:
 
 def _is_fresh(peer: PeerLine) -> bool:
     return peer.last_contact_ms is not None and peer.last_contact_ms <= FRESH_MS
+
+
+def _is_in_contact(peer: PeerLine) -> bool:
+    return peer.connected and _is_fresh(peer)

@@ -20,7 +20,7 @@ class CheckReport(Struct, frozen=True):
 
 
 class HsmReport(Struct, frozen=True):
-    """The HSM."""
+    """Whether the node's HSM works, and the reason if it does not."""
 
     healthy: bool
     reason: str
@@ -74,7 +74,7 @@ class SpaceReport(Struct, frozen=True):
 
 
 class LimitsReport(Struct, frozen=True):
-    """The limits in use."""
+    """The limits that the node applies to the requests of clients."""
 
     concurrent_requests: int
     account_per_minute: int
@@ -103,7 +103,10 @@ class TenantLine(Struct, frozen=True):
 
 
 class AdmissionLine(Struct, frozen=True):
-    """The `AdmissionReport` of a node. Resources are text, since a later version may add one."""
+    """A node's `AdmissionReport`, as the status shows it.
+
+    Resources are plain strings here, because a later version may add one.
+    """
 
     short: str | None = None
     running: int = 0
@@ -164,7 +167,8 @@ class StatusReport(Struct, frozen=True):
     workers: int = 1
     """The number of its processes."""
     halted: bool = False
-    """Its store was gone, so it is silent to its peers until it is restarted."""
+    """Whether the node has halted because its store's files disappeared. It then sends nothing to
+    its peers until it is restarted."""
     backup_at_s: int | None = None
     """When the newest stored backup began, by `clock_s`. 0: there is none; None: not known."""
     settings: dict[str, str] = {}
@@ -178,6 +182,14 @@ class StatusReport(Struct, frozen=True):
     """When a backup last vanished from its storage, by `clock_s`. 0: never; None: not known."""
     public_certificate_share_left: float | None = None
     """The share of the public certificate's lifetime that is left."""
+    cpu_wait: float = 0.0
+    """The largest share of the last 10 s in which a worker's event loop waited for a core."""
+    removals: dict[str, dict[int, tuple[int, int]]] = {}
+    """The `Periods` of the busiest tenants (`node.monitoring.removals`)."""
+    backup_service: tuple[str, str] | None = None
+    """The operator's name and role in the backup service's last report since this node's start."""
+    withdrawals: str = ""
+    """A digest of the list of withdrawn operators; empty if no operator is withdrawn."""
 
 
 class Counts(Struct, frozen=True):
@@ -192,7 +204,8 @@ class Counts(Struct, frozen=True):
     errors: int
     """Client requests answered with an HTTP status of 500 or more."""
     exhaustions: int = 0
-    """Accounts of the whole vault that used their last guess, less those that were soon undone."""
+    """How many accounts of the whole vault have used their last guess. An account is subtracted
+    again if its exhaustion is undone soon afterwards."""
 
 
 class Bucket(Struct):

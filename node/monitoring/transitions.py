@@ -29,7 +29,7 @@ class Observation(NamedTuple):
     checks: tuple[HealthCheck, ...]
     links: tuple[LinkReport, ...]
     alarms: tuple[str, ...]
-    """The alarms of the Raft host and of the configuration."""
+    """The texts of the alarms that the Raft host and the configuration have raised."""
     listeners: tuple[ListenerReport, ...] = ()
 
 
@@ -71,7 +71,10 @@ def _readiness(before: Observation | None, now: Observation) -> Iterator[Transit
 
 
 def _client_faults(seen: Observation) -> frozenset[str]:
-    """The failed client checks, which have no events of their own."""
+    """Return the names of the failed checks for faults that stop clients although Raft works.
+
+    These faults have no events of their own.
+    """
     failed = {each.name for each in seen.checks if not each.ok and each.detail != NOT_CHECKED}
     if "certificate" in failed:
         failed.discard("client-listener")  # its handshake fails for the same reason

@@ -26,8 +26,7 @@ MAX_DEPTH: Final = 8
 """Levels of nesting; an honest report has five."""
 MAX_VALUES: Final = 1 << 14
 """Values in one answer; a report of 256 shards has 8,000. A megabyte of small values would block
-the event loop for longer than heartbeats may be late.
-"""
+the event loop for longer than heartbeats may be delayed."""
 MAX_NUMBER: Final = 2**53
 """JavaScript rounds larger integers, and the JSON encoder refuses more than 64 bits."""
 

@@ -22,7 +22,10 @@ REPLICA_CHECKS: Final = frozenset({"hsm", "raft", "caught-up", "state-hash", "ce
 
 @dataclass(frozen=True)
 class Fitness:
-    """What a node knows about itself. A drain or a short disk leaves it usable."""
+    """The facts about a node that decide whether it is usable.
+
+    A node that is drained, or whose disk is only nearly full, is still usable.
+    """
 
     failed_checks: AbstractSet[str]
     is_disk_full: bool
@@ -38,10 +41,13 @@ class Fitness:
 
     @property
     def is_sound(self) -> bool:
-        """It can vote and give shares."""
+        """Whether the node can vote and give shares."""
         is_going = self.is_disk_full or self.is_stopping
         return not is_going and REPLICA_CHECKS.isdisjoint(self.failed_checks)
 
     def is_usable(self, *, takes_part: bool) -> bool:
-        """Clients can use it too. `takes_part`: it reaches the leader, and has joined the shard."""
+        """Whether the node can vote, give shares and serve clients.
+
+        `takes_part` says whether it reaches the shard's leader and has joined the shard.
+        """
         return takes_part and self.is_sound and CLIENT_CHECKS.isdisjoint(self.failed_checks)

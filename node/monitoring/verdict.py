@@ -42,7 +42,7 @@ class Silent:
 
     reason: str
     bad_certificate: bool = field(default=False, kw_only=True)
-    """Its certificate or the operator's was refused, or may have been."""
+    """Whether the cause may be a refused certificate, either the node's or the operator's."""
 
 
 @dataclass(frozen=True)
@@ -68,14 +68,14 @@ class ShardLine:
 
 @dataclass(frozen=True)
 class NodeLine(NodeLocation):
-    """One node."""
+    """The state of one node in the overview of the cluster."""
 
     reachable: bool
     ready: bool
     state: NodeState
     label: str
-    """`state` for people; instead of "not ready" the main cause, such as "HSM away". A ready
-    node that turns calls away is "overloaded"."""
+    """The node's state as it is shown to people. Instead of "not ready" it names the main cause,
+    such as "HSM away". A ready node that refuses calls for lack of capacity is "overloaded"."""
     detail: str
     """Why it is in this state; empty when it is ready and not overloaded."""
     leads: int
@@ -89,7 +89,7 @@ class NodeLine(NodeLocation):
     problem: str
     """Names of the failed checks, and the alarms; or why the node does not answer."""
     running: bool = field(default=False, kw_only=True)
-    """It answers, or a majority of the answering nodes hears it."""
+    """Whether the node answers, or a majority of the answering nodes receives frames from it."""
     votes: bool = field(default=False, kw_only=True)
     """The quorum can count on it. A running node that does not answer is assumed to vote."""
     bad_certificate: bool = field(default=False, kw_only=True)
@@ -177,13 +177,15 @@ class Overview:
         word: str = self.verdict
         if word == "healthy" and self.is_overloaded:
             word = "overloaded"
+        elif word == "healthy" and any(each.runbook == "MassDeletion" for each in self.alarms):
+            word = "mass deletion"
         elif word == "healthy" and self.backup.lost_age_s is not None:
             word = "backups lost"
         return f"{word}: {self.failures_tolerated} more {nodes} may fail"
 
     @property
     def reasons(self) -> list[str]:
-        """What is shown under the headline: `why`, and every other critical alarm."""
+        """Return the texts under the headline: its causes, and every other critical alarm."""
         critical = [alarm.text for alarm in self.alarms if alarm.severity == "critical"]
         return list(dict.fromkeys([*self.why, *critical]))
 
@@ -212,7 +214,7 @@ class Overview:
         return f"follow docs/runbooks/{pages[0]}.md" if pages else ""
 
     def to_dict(self) -> dict[str, Any]:
-        """For ``-o json``."""
+        """Return the overview as a dict, for commands that print JSON."""
         return asdict(self)
 
 

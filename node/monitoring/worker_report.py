@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from node.admission.report import AdmissionReport
     from node.hardening import ListenerName
     from node.monitoring.health import HealthInputs
+    from node.monitoring.removals import Periods
     from node.monitoring.status_report import Counts
 
 CloseReason = Literal["handshake", "request", "room", "refused"]
@@ -44,7 +45,9 @@ class WorkerState(NamedTuple):
 
 
 class Activity(NamedTuple):
-    """The timings of one worker, which are fetched only for the status and console."""
+    """A worker's timings and recent removals, fetched only for status, metrics and console."""
 
     fsync_p99_ms: float | None
     loop_lag_ms: float
+    cpu_wait: float
+    removals: dict[str, Periods]

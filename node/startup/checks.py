@@ -19,6 +19,7 @@ from cluster.membership import cluster_file
 from cluster.storage import data_dir, layout
 from cluster.storage.format import DATA_FILE, LOCK_FILE
 from hsm import softhsm_sync
+from node import withdrawals
 from node.audit import stopped
 from node.config import node_toml, tls_files
 from node.config.files import ConfigError
@@ -34,7 +35,8 @@ if TYPE_CHECKING:
 
 SECRET_FILES: Final = ("hsm.pin_file", "tls.key_file")
 MIN_INODES: Final = 8
-"""A start creates a few files. A failed one deletes some again, so the count need not be zero."""
+"""The fewest free inodes with which a disk passes the check. A start creates a few files, and
+deletes some again if it fails, so a disk that caused a failure may still have free inodes."""
 
 
 class Cause(NamedTuple):
@@ -42,7 +44,7 @@ class Cause(NamedTuple):
 
     check: str
     line: str
-    """What was seen, and after the last colon or semicolon the next step."""
+    """The message: what was found, and then the next step after the last colon or semicolon."""
 
 
 def first_cause(path: Path) -> str:
@@ -66,6 +68,10 @@ def causes(config: NodeConfig) -> Iterator[Cause]:
     for folder in token.written:
         yield from _room("HSM files", folder, needs_bytes=True)
     yield from _identity(config)
+    try:
+        withdrawals.read(config.cluster_file.parent)
+    except InputError as error:
+        yield Cause("withdrawals", str(error))
 
 
 def named_files(config: NodeConfig) -> dict[str, Path]:
@@ -86,7 +92,10 @@ def nearest_existing(path: Path) -> Path:
 
 
 def _presence(key: str, path: Path) -> Iterator[Cause]:
-    """A file that exists is not read, because it may be a pipe."""
+    """Yield a failure if the file of this setting is missing.
+
+    A file that exists is not read, because it may be a pipe.
+    """
     try:
         if nearest_existing(path) != path:
             read_bytes(path, key, secret=key in SECRET_FILES)
@@ -137,7 +146,10 @@ def _denial(path: Path, *, is_written: bool) -> str:
 
 
 def _room(check: str, place: Path, *, needs_bytes: bool = False) -> Iterator[Cause]:
-    """A node waits for free bytes on its data disk, so their lack is no cause of a refusal."""
+    """Yield a failure if a disk is read-only, lacks inodes or, with `needs_bytes`, is full.
+
+    A full data disk does not make a start fail, because the node waits for space there.
+    """
     try:
         disk = os.statvfs(place)
     except OSError:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class Compacted(NamedTuple):
-    """The size of the stores and the audit trail together."""
+    """The total size of the stores and the audit trail, before and after a compaction."""
 
     bytes_before: int
     bytes_after: int
@@ -77,7 +77,10 @@ def _check_stores(root: Path) -> None:
 
 
 def _check_nothing_would_stay(root: Path) -> None:
-    """A store's copy takes over only one name of the old file, which lives on under any other."""
+    """Raise DataDirError if deleted data would survive the compaction in a link or a snapshot.
+
+    The compacted copy replaces only one name of the old file, which stays readable under any other.
+    """
     for file in layout.data_files(root):
         if file.is_symlink():
             raise DataDirError(

@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
 
 def needs_conversion(path: Path) -> bool:
-    """A quick look without checks; False for a store that is new, absent or cannot be read."""
+    """Whether a store has the old layout. This reads two rows and verifies nothing.
+
+    The result is False for a store that is new, absent or cannot be read.
+    """
     try:
         file = StoreFile(path / DATA_FILE)
         in_use = file.look_up("meta", META_IDENTITY) is not None
@@ -35,11 +38,14 @@ class UnconvertedStore(LmdbStore):
     """A store that needs conversion, as `boot` and `regroup` read it. Never run a node on it."""
 
     def get(self, table: Table, key: bytes) -> bytes | None:
-        """Add the row that marks a converted store."""
+        """Return a value, and pretend that the row exists which marks a store as converted."""
         return b"" if (table, key) == ("meta", META_SHARDED_LEDGER) else super().get(table, key)
 
     def take_tally(self, table: Table, prefix: bytes) -> Tally | None:
-        """The ledger has no tally for each shard, so `boot` counts its rows."""
+        """Return the precomputed totals of a table's rows, or None for the ledger.
+
+        The old layout has no totals of the ledger for each shard, so `boot` must count its rows.
+        """
         return None if table == "ledger" else super().take_tally(table, prefix)
 
     def packed(

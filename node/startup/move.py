@@ -124,14 +124,14 @@ def lacking_space(node: NodeConfig, parts: Sequence[int], replaced: Iterable[Pat
 
 
 def begin(directory: DataDir, source: int, target: int) -> None:
-    """Step 2; raises OSError."""
+    """Write the marker file of a move (step 2 in the module's docstring); raises OSError."""
     layout.marker(directory.path, source, target).touch(0o600)
     sync_directory(directory.path)
     directory.set_format(several_stores=True)
 
 
 def stamp_workers(token: OpenToken, stamped: Sequence[bytes]) -> bytes:
-    """Step 4; returns the node's stamp for step 5."""
+    """Write the new workers' stamps to the HSM (step 4), and return the node's stamp for step 5."""
     if len(stamped) == 1:
         return stamped[0]
     for index, stamp in enumerate(stamped):
@@ -140,7 +140,10 @@ def stamp_workers(token: OpenToken, stamped: Sequence[bytes]) -> bytes:
 
 
 def clean_up(directory: DataDir, call: TokenCall, source: int, target: int, *, keep: int) -> None:
-    """Step 6; raises HsmError, OSError."""
+    """Delete the stores and stamps that are not those of `keep` workers, and then the marker.
+
+    This is step 6 in the module's docstring. Raises HsmError and OSError.
+    """
     root, other = directory.path, source if keep == target else target
     layout.remove(root, other)
     if other > 1:
@@ -178,7 +181,7 @@ class ShardMover:
         return next_incarnation(stamped)
 
     def compact(self) -> None:
-        """Rewrite each store without its applied log entries; raises like `run`.
+        """Rewrite each store without its applied log entries. It raises the same errors as `run`.
 
         All stores are checked first, so that a refusal changes none of them.
         """
@@ -199,10 +202,11 @@ class ShardMover:
                 self._rewrite((store, without_applied_log(state)), stamped, index, path)
 
     def _reserve_room(self, undo: ExitStack) -> None:
-        """Keep some room for the next start, in case a copy fills the disk and is interrupted.
+        """Create a file that reserves disk space, in case a copy fills the disk and is interrupted.
 
-        That start must log in before it deletes the copy, and a SoftHSM token on the same disk
-        needs room for a login. A start empties the folder of this file first.
+        The next start must log in to the HSM before it deletes the copy, and a SoftHSM token on the
+        same disk needs space for a login. That start first empties the folder with this file, which
+        frees the space.
         """
         reserve = self.directory.snapshots / "reserve"
         with suppress(OSError):  # The check of the free space follows.
@@ -294,7 +298,10 @@ class ShardMover:
             _remove_spare_copy(path)
 
     def _reason(self, error: Exception) -> str:
-        """Without its next step: a damaged copy is no reason to replace the node."""
+        """Return the error's message without its advice to replace the node.
+
+        A damaged copy is no reason to replace the node.
+        """
         reason = str(error).removesuffix(f": {REPLACE_NODE}")
         return reason.removesuffix(f": {replace_node(self.node.node_id)}")
 
@@ -340,7 +347,10 @@ class ShardMover:
             raise StoreError("the copy differs from the original")
 
     def _check_and_stamp(self, sources: _Stores) -> bytes:
-        """Returns the node's stamp that makes the copies count."""
+        """Compare the copies with the old stores, and write the new workers' stamps.
+
+        Returns the node's new stamp. Once that is written, the copies replace the old stores.
+        """
         workers = self.node.workers
         stamped = regrouped_stamps([state for _, state in sources], self.config, workers)
         with ExitStack() as undo:
@@ -358,7 +368,7 @@ class ShardMover:
 
 
 def _remove_spare_copy(path: Path) -> None:
-    """End the rewrite of a store, however far it came."""
+    """Delete the temporary folder that a finished or interrupted rewrite of a store has left."""
     if (path / layout.CONVERTING).exists():
         sync_directory(path)  # The rename must be durable before the node writes to the new file.
         shutil.rmtree(path / layout.CONVERTING)

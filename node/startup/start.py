@@ -46,6 +46,7 @@ from hsm.errors import (
     ModuleMissing,
     TokenMissing,
 )
+from node import withdrawals
 from node.audit.acts import started
 from node.audit.database import Database, TrailError
 from node.audit.recovery import open_database
@@ -100,7 +101,10 @@ LISTENERS: Final = ("ops", "client", "peer", "admin")
 
 @dataclass(slots=True)
 class ClaimedNode:
-    """What the workers of a node share; `closing` closes all resources in reverse order."""
+    """The checked settings, bound ports and locked data directory that a node's workers share.
+
+    `closing` closes all resources in reverse order.
+    """
 
     path: Path
     config: NodeConfig
@@ -113,7 +117,7 @@ class ClaimedNode:
     sockets: Mapping[str, socket.socket]
     directory: DataDir
     hsm: Hsm
-    """Not started yet: each process has a session of its own."""
+    """The HSM, which is not started yet, because each process opens its own session."""
     closing: ExitStack = field(repr=False)
 
 
@@ -152,6 +156,7 @@ def claim_node(path: Path, report: Callable[[str], None] = lambda _: None) -> Cl
             if (replaced := cluster.retirement(config.node_id)) is not None:
                 raise StartRefused(replaced, EXIT_CONFLICT)
             entry = cluster.node(config.node_id)
+            withdrawals.read(config.cluster_file.parent)  # A damaged list must let nobody back in.
             tls = running.pair.files
             tls_files.check_identity(running.pair, cluster, entry)
             client_tls = server_context(tls, require_client=False)
@@ -249,7 +254,10 @@ def open_worker(
 
 @contextmanager
 def refusals(config: NodeConfig, opened: ExitStack) -> Iterator[None]:
-    """After an error, close what is `opened`; a known error becomes StartRefused."""
+    """Turn the known errors of a start inside the `with` block into StartRefused.
+
+    After any error, the resources in `opened` are closed.
+    """
     try:
         with ExitStack() as undo:
             undo.push(opened)
@@ -272,7 +280,11 @@ def refusals(config: NodeConfig, opened: ExitStack) -> Iterator[None]:
 
 
 def _require_log_folder(file: Path | None, data_dir: Path) -> None:
-    """The log is opened after the stores, which is too much work to repeat until its disk comes."""
+    """Refuse the start at once if the log file's folder is missing.
+
+    The log itself is opened after the stores. Without this check, every retry would open the stores
+    again until the log's disk is mounted.
+    """
     try:
         # The first start creates the data directory and the folders above it.
         if file is not None and not data_dir.is_relative_to(file.parent):

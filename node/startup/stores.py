@@ -1,7 +1,8 @@
 """Pairs the stores of a node's workers with their HSM stamps (I8, I9; workers.md, Layout).
 
-The node's stamp is that of its only worker, or names the number of workers, each of which then has
-a stamp of its own.
+A *stamp* is a value in the HSM by which a node detects an old copy of its disk. A node with one
+worker has one stamp. With several workers, the node's stamp holds only their number, and each
+worker has a stamp of its own.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ if TYPE_CHECKING:
 
 
 def read_stamps(token: OpenToken) -> list[bytes]:
-    """The stamp of each worker whose store counts; raises BootRefused, HsmError."""
+    """Read each worker's stamp from the HSM; raises BootRefused and HsmError.
+
+    The node's own stamp says how many workers there are.
+    """
     own = stamps.read(token)
     workers = stamped_workers(own)
     if workers == 1:
@@ -46,7 +50,7 @@ def read_stamps(token: OpenToken) -> list[bytes]:
 
 
 def check_layout(data_dir: Path, workers: int, shards: int) -> None:
-    """Refuse a directory that lacks a store of the stamped `workers`, or has others beside them.
+    """Refuse a data directory whose stores do not fit the number of `workers` in the HSM's stamp.
 
     Raises:
         BootRefused, OSError.
@@ -82,7 +86,10 @@ def check_layout(data_dir: Path, workers: int, shards: int) -> None:
 
 
 def check_shards(slot: WorkerSlot, group_keys: Iterable[bytes], name: Path) -> None:
-    """Raise BootRefused for the store of another worker, which `boot` would take for damaged."""
+    """Raise BootRefused if a store has the shards of another worker.
+
+    Without this check, `boot` would report the store as damaged.
+    """
     shards = tuple(int.from_bytes(key, "big") for key in group_keys)
     if slot.count > 1 and shards and shards != slot.shards:
         raise BootRefused(
@@ -102,7 +109,10 @@ def open_store(
     path: Path | None = None,
     kind: type[LmdbStore] = LmdbStore,
 ) -> tuple[LmdbStore, BootState]:
-    """Open and check the store of `config.worker`, or its copy; raises BootRefused, StoreError."""
+    """Open and check the store of `config.worker`, or a copy of that store at `path`.
+
+    Raises BootRefused and StoreError.
+    """
     slot = config.worker
     path = path or layout.store_paths(node.data_dir, slot.count)[slot.index]
     name = path.relative_to(node.data_dir)

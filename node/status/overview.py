@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from prometheus_client import generate_latest
 
 from cluster.fatal import end_process
-from node.monitoring import collectors
+from node.monitoring import collectors, removals
 from node.monitoring.health import Health, HealthCheck
 from node.monitoring.history import History
 from node.monitoring.verdict import ranges
@@ -50,7 +50,8 @@ class Overview:
         self.health = Health(self._read, observe=self._remember)
         self.history = History()
         self.links: tuple[LinkReport, ...] = ()
-        """`start` sets this attribute and the next four, and the health checks update them."""
+        """The state of the links to the peers. `start` sets this attribute and the next four, and
+        the health checks update them."""
         self.listeners: tuple[ListenerReport, ...] = ()
         self.admission: AdmissionReport
         self.counts: Counts
@@ -80,11 +81,13 @@ class Overview:
             await asyncio.gather(self._states.refresh(), self._activity.refresh())
 
     def activity(self) -> Activity:
-        """Return the timings of the slowest worker."""
+        """Return the timings of the slowest worker, and the counts of all."""
         parts = self._activity.latest()
         return Activity(
             merge.longest(each.fsync_p99_ms for each in parts),
             max(each.loop_lag_ms for each in parts),
+            max(each.cpu_wait for each in parts),
+            removals.merged(each.removals for each in parts),
         )
 
     async def render_metrics(self, node_id: int | None = None) -> bytes:
@@ -100,7 +103,7 @@ class Overview:
         yield from merge.metrics(self._metrics.latest())
         yield from collectors.health_metrics(inputs, checks)
         yield from collectors.host_metrics(inputs.status)
-        yield collectors.loop_metric(self.activity().loop_lag_ms)
+        yield from collectors.loop_metrics(self.activity())
         yield from collectors.link_metrics(self.links)
         yield from collectors.listener_metrics(self.listeners)
         yield from collectors.admission_metrics(self.admission)

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from node.reload import Reloader
     from node.status.overview import Overview
     from node.vault_backup.last_stored import LastStored
+    from node.withdrawals import RunningWithdrawals
 
 MAX_ERROR: Final = 200
 """A link's error is cut to this many characters, because the peer may have chosen its text."""
@@ -66,7 +67,7 @@ def certificate_lines(
 
 
 def share_left(certificate: x509.Certificate, now: dt.datetime) -> float:
-    """The share of the certificate's lifetime that is left."""
+    """Return the fraction of the certificate's lifetime that is left."""
     end = certificate.not_valid_after_utc
     return round((end - now) / max(end - certificate.not_valid_before_utc, dt.timedelta(0, 1)), 4)
 
@@ -82,8 +83,10 @@ class Reporter:
         events: EventLog,
         tenants: Callable[[], Sequence[TenantLine]],
         last_stored: LastStored,
+        withdrawn: RunningWithdrawals,
     ) -> None:
         self._last_stored = last_stored
+        self._withdrawn = withdrawn
         self._tenants = tenants
         self._cluster_file = cluster_file
         self._entry = cluster_file.current.node(reloader.running.config.node_id)
@@ -142,6 +145,8 @@ class Reporter:
             lagging_disk=status.lagging_disk,
             backup_at_s=self._last_stored.backup_at_s,
             backup_lost_at_s=self._last_stored.lost_at_s,
+            backup_service=self._last_stored.service,
+            withdrawals=self._withdrawn.digest,
             settings=self.shared_settings(),
             capacity=used_shares(inputs),
             admission=msgspec.convert(
@@ -176,6 +181,8 @@ class Reporter:
             ),
             fsync_p99_ms=activity.fsync_p99_ms,
             loop_lag_ms=activity.loop_lag_ms,
+            cpu_wait=activity.cpu_wait,
+            removals=activity.removals,
             log_level=config.log.level,
             limits=LimitsReport(
                 limits.concurrent_requests, limits.account_per_minute, limits.body_bytes

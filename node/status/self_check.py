@@ -51,7 +51,8 @@ CLOCKS_EVERY_S: Final = 120.0
 node's clock jumps or a link comes up, they are compared at once."""
 CLOCK_STEP_S: Final = 2.0
 _TURNED_AWAY: Final = (TimeoutError, ConnectionResetError, ssl.SSLEOFError)
-"""What a client sees if its connection gets no turn (`node.admission.handshakes`)."""
+"""The errors that a client sees if an overloaded node does not begin its handshake
+(`node.admission.handshakes`)."""
 
 
 async def listener_problem(
@@ -110,6 +111,8 @@ class SelfCheck:
         The bounds are kept when a measurement fails: if our wall clock is far off, the peers'
         certificates look invalid, and no new measurement can succeed."""
         self.clock_offset_s = 0.0
+        self._median_clock_s: float | None = None
+        """The median of the nodes' wall clocks, less this node's monotonic clock."""
         self._failed_before = True
         self._turned_away = 0
         self._crowded_at = -math.inf
@@ -179,7 +182,18 @@ class SelfCheck:
             members = len(self._cluster_file.current.nodes)
             self.clock_offset_s = client_checks.clock_offset_s(offsets, members)
             self._measured, self._measured_at, self._wall_at = peers, now, wall
+            self._find_median(peers, members)
         return until_next(LOOK_S)
+
+    def _find_median(self, peers: Sequence[NodeId], members: int) -> None:
+        own = time.time() - time.monotonic()
+        read = [self._ahead(peer, own) for peer in peers if peer in self._peer_clocks]
+        if (offset_s := client_checks.median_offset_s(read, members)) is not None:
+            self._median_clock_s = own - offset_s
+
+    def median_time_s(self) -> float | None:
+        """The Unix time by the nodes' median clock, once it is known (deletion.md, The purge)."""
+        return None if self._median_clock_s is None else self._median_clock_s + time.monotonic()
 
     async def _ahead_of(self, peer: NodeId) -> float:
         """Return how far this node's clock is ahead of the peer's, in seconds.
@@ -191,6 +205,8 @@ class SelfCheck:
         theirs = await self._links.read_clock(peer)
         if theirs is not None:
             self._peer_clocks[peer] = theirs - time.monotonic(), theirs + 1 - asked_at
-        own = time.time() - time.monotonic()
+        return self._ahead(peer, time.time() - time.monotonic())
+
+    def _ahead(self, peer: NodeId, own: float) -> float:
         low, high = self._peer_clocks.get(peer, (own, own))
         return own - min(max(own, low), high)

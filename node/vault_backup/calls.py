@@ -17,7 +17,7 @@ from cluster.vault_backup.shard_file import HEAD_BYTES, ShardFile
 MAX_BODY_BYTES: Final = 8192
 """Large enough for one log index per shard."""
 COMPARE_S: Final = 120.0
-"""The time limit for a comparison, in which its 1.4 MB cross a link of 100 kbit/s."""
+"""The time limit for a `Compare` call. It is enough to send the call's 1.4 MB at 100 kbit/s."""
 
 
 class Begin(Struct, frozen=True, forbid_unknown_fields=True):
@@ -33,7 +33,11 @@ class Begin(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Begun(Struct, frozen=True):
-    """How many shards there are to fetch, and whether `FetchShard` may have `pause_s`."""
+    """The node's answer when a backup has begun.
+
+    It has the number of shards, and says whether a request for a shard may limit the node's pauses
+    with `pause_s`.
+    """
 
     shards: Annotated[int, Meta(ge=1, le=MAX_SHARDS)]
     takes_pause: bool = False
@@ -97,7 +101,10 @@ class Stored(Struct, frozen=True, forbid_unknown_fields=True):
 
     PATH: ClassVar[str] = "/v1/backup/stored"
     CLOCK_OFFSET: ClassVar[str] = "clock_offset_s"
-    """A parameter of the query, where nodes expect it. They refuse an unknown field in the body."""
+    """The name of the query parameter for the clock offset. It is not in the body, because nodes
+    refuse unknown fields there."""
+    ONCE: ClassVar[str] = "once"
+    """A parameter of the query. It says that a single `cluster backup` reports, not a service."""
     backup_age_s: UnixTime | None
     """None if the storage has no backup."""
     ended: bool
@@ -105,35 +112,39 @@ class Stored(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 MAX_WANTED: Final = 9
-"""The backups that a node may ask about: the newest one, and the lost ones that it remembers."""
+"""The most backups that a node may ask the command to look for: the newest one, and the lost ones
+that the node remembers."""
 _Ids: TypeAlias = Annotated[str, Meta(pattern=rf"\A(({ID_PATTERN}),?){{0,{MAX_WANTED}}}\Z")]
 
 
 class Wanted(Struct, frozen=True):
-    """The answer to `Stored`: backups that the command should ask the storage for by name.
+    """The backups that the node asks the backup command to look up in the storage by name.
 
-    A listing may be outdated, so it cannot show that a backup is lost.
+    This is the answer to `Stored`. They are absent from the command's listing of the storage, but a
+    listing may be outdated, so it cannot show that a backup is lost.
     """
 
     wanted: Annotated[list[DocumentId], Meta(max_length=MAX_WANTED)] = []
 
 
 class Newest(Struct, frozen=True):
-    """The two newest whole backups of one storage. The fields are in the query of `Stored`."""
+    """The two newest complete backups of one storage, as the backup command reports them.
+
+    The fields are the query parameters of the call `Stored`.
+    """
 
     storage: Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
     """Tells the storages of a vault apart."""
     newest: DocumentId | None = None
     previous: DocumentId | None = None
-    by_name: bool = False
-    """Nodes of 0.9.0 trust a listing alone unless this is set. Later nodes never do."""
     whole: _Ids = ""
-    """The backups that it has asked the storage for by name, and found whole."""
+    """The backups that the command has looked up by name in the storage and found complete, as ids
+    separated by commas."""
     gone: _Ids = ""
-    """Those that it has found missing or damaged."""
+    """The backups that the command has looked up by name and found missing or damaged."""
 
     def lacks(self, backup_id: str) -> bool:
-        """Whether a backup would be one of the two if it still existed, but is not."""
+        """Whether this backup is missing, although it is new enough to be one of the newest two."""
         return backup_id != self.newest and backup_id > (self.previous or "")
 
 

@@ -1,9 +1,12 @@
-"""Remembers by which log index each lock and deletion had happened (vault-backup.md).
+"""Remembers by which log index each record was locked or deleted (vault-backup.md).
 
-A record does not say when it ended. So after a start or a snapshot, the journal would list all
-endings of a shard again. A file for each shard prevents that. It has blocks of entries, each with
-an index by which they had ended. The file can only give an ending an earlier date, and a MAC covers
-that date. So if a block is missing or damaged, its entries are listed again and none is lost (I3).
+Such a lock or deletion is an *ending*, and its *date* is a log index. A record does not say when it
+ended. So after a start or a snapshot, the journal of endings would report all endings of a shard to
+the backup service again. A file for each shard prevents that. It has blocks of entries, each with
+an index by which they had ended.
+
+The file can only give an ending an earlier date, and a MAC covers that date. So if a block is
+missing or damaged, its entries are reported again and none is lost (I3).
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ import struct
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from cluster.state_machine.endings import ENTRY
+from cluster.state_machine.endings import split
 from quorumvault_engines.encoding import enc, u64
 
 if TYPE_CHECKING:
@@ -38,10 +41,14 @@ class EndingDates:
         self._saved: dict[int, int] = {}
         """For each shard, the index up to which its file has the journal's endings."""
         self._updating = asyncio.Lock()
-        """Without it, one call could read a file while another rewrites it, and lose its dates."""
+        """The lock for `update`. Without it, one call could read a file while another rewrites it,
+        and the dates in the file would be lost."""
 
     async def update(self, shard: int, journal: Journal) -> None:
-        """Give newly loaded endings their dates from the file, and add later ones to the file."""
+        """Synchronize a shard's journal of locks and deletions with the file of their log indexes.
+
+        Newly loaded entries get their indexes from the file, and later entries are added to it.
+        """
         async with self._updating:
             while self._saved.get(shard, -1) < (loaded_at := journal.loaded_at):
                 blocks = await asyncio.to_thread(self._dated, shard, journal.loaded)
@@ -53,10 +60,13 @@ class EndingDates:
                 self._saved[shard] = index
 
     def _dated(self, shard: int, loaded: list[Block]) -> list[Block]:
-        """Sort the loaded entries into the file's blocks, and rewrite the file with them."""
-        undated, blocks = {each for _, entries in loaded for each in _split(entries)}, []
+        """Give each loaded ending its earliest known log index, and rewrite the shard's file.
+
+        Returns the endings in blocks, each with its index.
+        """
+        undated, blocks = {each for _, entries in loaded for each in split(entries)}, []
         for index, entries in sorted([*self._read(shard), *loaded]):
-            if known := undated.intersection(_split(entries)):
+            if known := undated.intersection(split(entries)):
                 undated -= known
                 blocks.append((index, b"".join(known)))
         self._write(shard, "wb", blocks)
@@ -78,7 +88,3 @@ class EndingDates:
     def _head(self, index: int, entries: bytes) -> bytes:
         mac = hmac.digest(self._key, u64(index) + entries, "sha256")
         return HEAD.pack(index, len(entries), mac)
-
-
-def _split(entries: bytes) -> Iterator[bytes]:
-    return (entries[at : at + ENTRY.size] for at in range(0, len(entries), ENTRY.size))

@@ -54,7 +54,10 @@ class _Times(Struct, frozen=True):
 
 
 def _compared(times: _Times, found: Newest, now: int) -> tuple[_Times, list[str]]:
-    """Note the losses and returns that a report shows, and return the ids that it leaves open."""
+    """Update `times` with the backups that a report shows to be lost or present again.
+
+    Also returns the ids of the backups whose state is still unclear, for the command to look up.
+    """
     whole = {found.newest, found.previous, *found.whole.split(",")}
     gone = found.gone.split(",")
     losses = [x for x in times.losses if x.storage != found.storage or x.id not in whole]
@@ -77,13 +80,18 @@ def _compared(times: _Times, found: Newest, now: int) -> tuple[_Times, list[str]
 
 
 class LastStored:
-    """When a backup and the lists were last stored, by this node's clock."""
+    """Remembers when a backup and the lists of locks and deletions last reached the storage.
+
+    The times are by this node's clock.
+    """
 
     def __init__(self, directory: Path, metrics: Metrics, cluster: ClusterFile) -> None:
         self._path = directory / FILE_NAME
         self._times = _Times()
         self.certificate_end: dt.datetime | None = None
-        """When the certificate expires with which the last report was made."""
+        """The expiry of the certificate with which the backup command last reported."""
+        self.service: tuple[str, str] | None = None
+        """The operator's name and role in the last report of a backup service."""
         is_demo = all(is_loopback(split_address(each.peer)[0]) for each in cluster.nodes)
         self._is_expected = self._path.exists() or not is_demo
         with suppress(OSError, ValueError, msgspec.DecodeError):  # The next report rewrites it.

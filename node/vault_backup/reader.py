@@ -122,7 +122,11 @@ class ShardReader:
         return await self._on_thread(partial(compare, self.store, call.file, call.head))
 
     async def date_endings(self) -> None:
-        """Bring journals and files up to date. Call it before `endings`, to get fewer repeats."""
+        """Synchronize each shard's journal of endings with its file in `EndingDates`.
+
+        Call it before `endings`, which then repeats fewer of the endings that were already
+        reported.
+        """
         for shard, journal in self.host.endings().items():
             # The files must not take the last free space, which the store needs for its batches.
             if disk_level(SpaceLevel.FULL, self.space()) != SpaceLevel.FULL:

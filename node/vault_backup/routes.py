@@ -16,6 +16,7 @@ from node.refusals import BackupRefused
 from node.vault_backup import calls
 
 if TYPE_CHECKING:
+    from cluster.transport.certificates import OperatorIdentity
     from node.vault_backup.last_stored import LastStored
     from node.vault_backup.source import BackupSource
 
@@ -31,24 +32,26 @@ class BackupRoutes:
     last_stored: LastStored
 
     async def serve(
-        self, request: web.BaseRequest, body: bytes, operator: str, certificate: bytes
+        self, request: web.BaseRequest, body: bytes, operator: OperatorIdentity, certificate: bytes
     ) -> web.StreamResponse:
         """Answer one call; raises BackupRefused."""
         call = _decode(request.path, body)
         try:
             match call:
                 case calls.Begin():
-                    answer = msgspec.json.encode(await self.source.begin(call, operator))
+                    answer = msgspec.json.encode(await self.source.begin(call, operator.name))
                 case calls.FetchShard():
                     return await self._stream(request, call)
                 case calls.Finish():
-                    answer = await self.source.finish(call, operator)
+                    answer = await self.source.finish(call, operator.name)
                 case calls.FetchEnded():
                     answer = await self.source.ended(call)
                 case calls.Compare():
                     answer = msgspec.json.encode(await self.source.compare(call))
                 case calls.Stored():
                     offset_s, newest = _clock_offset_s(request), _newest(request)
+                    if calls.Stored.ONCE not in request.query:
+                        self.last_stored.service = operator.name, operator.role
                     wanted = await self.last_stored.update(call, certificate, offset_s, newest)
                     answer = msgspec.json.encode(calls.Wanted(wanted))
                 case _:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.host.host import Host
 from cluster.limits import MIB
-from cluster.state_machine.endings import ENTRY
+from cluster.state_machine.endings import count_entries
 from cluster.types import ShardId
 from cluster.vault_backup.comparison import Relation
 from cluster.vault_backup.document import node_of
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
 
 CPU_SHARE: Final = 0.015
-"""The average share of one core that reading and sealing may use. Together with the cost of TLS,
-a backup may then slow the node's clients by 5 %."""
+"""The average fraction of one core that reading and sealing a backup may use. Together with the
+cost of TLS, a backup may then slow the node's clients by 5 %."""
 LIST_BARRIER_S: Final = 3.0
 """How long the node waits for a quorum to confirm that a list of endings is complete. This is
 longer than an election takes. After this time, the list is returned without a new confirmation."""
@@ -148,7 +148,7 @@ class BackupSource:
             time=now,
             since=since,
             through=through,
-            entries=len(entries) // ENTRY.size,
+            entries=await asyncio.to_thread(count_entries, entries),
             partial=cut,
             complete_at=0 if cut else self._confirmed_at,
             journal=f"{status.incarnation}-{sum(each.loaded_at for each in shards)}",

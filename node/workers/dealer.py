@@ -1,7 +1,8 @@
 """Chooses the worker for each connection to the client port and the peer port; runs in worker 0.
 
-Clients are dealt out in turn. If all workers accepted, each connection would wake all of them, and
-the quickest would take a whole burst. SO_REUSEPORT would let a second node bind the same port.
+Client connections are distributed round-robin. If all workers accepted connections themselves, each
+connection would wake all of them, and the quickest would take a whole burst. SO_REUSEPORT would let
+a second node bind the same port.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ class Dealer:
     def __init__(self, ends: MeshEnds, total_shards: int) -> None:
         self._ends = ends
         self._total_shards = total_shards
-        self._turns = itertools.cycle(range(ends.count))
+        self._round_robin = itertools.cycle(range(ends.count))
 
     def deal(self, accepted: socket.socket) -> bool:
-        """Give a client's connection to the next worker that takes it."""
-        while worker := next(self._turns):
+        """Give a client's connection to the next worker; return False if worker 0 keeps it."""
+        while worker := next(self._round_robin):
             if self._ends.pass_on("client", worker, accepted):
                 return True
         return False
@@ -58,7 +59,7 @@ class Dealer:
 
 
 async def peek_hello(accepted: socket.socket) -> bytes:
-    """Wait for the first TLS record or the end of the connection, and leave the bytes unread."""
+    """Return the first TLS record without consuming it, or less if the connection ends first."""
     return await _peek(accepted, hello_bytes(await _peek(accepted, hello_bytes(b""))))
 
 

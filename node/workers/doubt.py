@@ -1,4 +1,7 @@
-"""While peers contradict the state of one worker, no worker of the node gives shares (I9)."""
+"""Stops all workers from giving shares while peers contradict the state of one of them (I9).
+
+A worker is *in doubt* while a peer contradicts its state hash or one of its committed entries.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class SharedDoubt:
-    """Passes the doubt of each host to the others, through the manager."""
+    """Tells every worker's Raft host, through worker 0, whether another worker is in doubt."""
 
     def __init__(self, group: WorkerGroup) -> None:
         self._group = group
@@ -20,7 +23,7 @@ class SharedDoubt:
         group.provide(SharedDoubt, self)
 
     def report(self, doubt: bool) -> None:  # noqa: FBT001 - the host's callback
-        """The doubt of this worker's host has begun or ended."""
+        """Report whether peers now contradict the state of this worker's Raft host."""
         self._group.tell(MANAGER, SharedDoubt._spread, self._group.index, doubt=doubt)
 
     def _spread(self, source: int, *, doubt: bool) -> None:

@@ -32,9 +32,11 @@ T = TypeVar("T")
 MANAGER: Final = 0
 """The worker that starts the others, and runs the parts that a node has only once."""
 PASSED_ON: Final = (BackupRefused, HostStopped)
-"""Exceptions that reach the caller in another process; any other becomes a ChannelError."""
+"""The exceptions that are raised again in a caller in another process. Any other exception reaches
+it as a ChannelError."""
 MAX_MESSAGE_BYTES: Final = (1 << 32) - 1
-"""The largest message has the journal of a shard: 41 bytes for each ended registration."""
+"""The size limit for a message between workers. The largest message is a shard's journal of
+endings, with 41 bytes for each ended registration."""
 
 
 class WorkerGroup:
@@ -120,7 +122,10 @@ class WorkerGroup:
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> None:
-        """Call without waiting. If another worker misses the call or fails in it, the node ends."""
+        """Call a method in one worker without waiting for the result.
+
+        If the call cannot be sent to another worker, or fails there, the node exits.
+        """
         message = method.__qualname__, args, kwargs
         if index == self.index:
             self._bind(*message)()

@@ -108,8 +108,8 @@ def _peer(parts: Sequence[PeerReport]) -> PeerReport:
 def space(parts: Sequence[Space]) -> Space:
     """Combine the space of all stores.
 
-    The node is full as soon as one store is. So `map_total` is what the stores will hold together
-    at that moment, if they keep growing in the same proportion.
+    The node is full as soon as one store is. So `map_total` is the total size of all stores at the
+    moment when the first one fills up, if they keep growing in the same proportion.
     """
     used = sum(each.map_used for each in parts)
     total = min(each.map_total * max(1, used) // max(1, each.map_used) for each in parts)
@@ -118,7 +118,7 @@ def space(parts: Sequence[Space]) -> Space:
 
 
 def links(parts: Sequence[tuple[LinkReport, ...]]) -> tuple[LinkReport, ...]:
-    """A peer is connected if every worker reaches it."""
+    """Combine the workers' reports of links; a peer is connected if every worker reaches it."""
     if len(parts) == 1:
         return parts[0]
     return tuple(
@@ -139,7 +139,7 @@ def links(parts: Sequence[tuple[LinkReport, ...]]) -> tuple[LinkReport, ...]:
 
 
 def listeners(parts: Sequence[tuple[ListenerReport, ...]]) -> tuple[ListenerReport, ...]:
-    """A listener is full if it is full in any worker."""
+    """Combine the workers' reports of listeners; a listener is full if it is full in any worker."""
     if len(parts) == 1:
         return parts[0]
     return tuple(
@@ -155,7 +155,10 @@ def listeners(parts: Sequence[tuple[ListenerReport, ...]]) -> tuple[ListenerRepo
 
 
 def admission(parts: Sequence[AdmissionReport]) -> AdmissionReport:
-    """A node is overloaded if any worker is. It names the resource that most of those lack."""
+    """Combine the workers' reports of their load; a node is overloaded if any worker is.
+
+    The result names the resource that most of the overloaded workers lack.
+    """
     short = [each.short for each in parts if each.short]
     return AdmissionReport(
         short=mode(short) if short else None,

@@ -15,7 +15,7 @@ SHARED_LISTENERS: Final = ("client", "peer")
 
 
 class Inbox(socket.socket):
-    """Stands for a listening socket: accepts the connections that worker 0 passes on."""
+    """Acts as a worker's listening socket, and accepts the connections that worker 0 passes on."""
 
     def accept(self) -> tuple[socket.socket, None]:
         """The next connection; raises as a listening socket does."""
@@ -41,7 +41,10 @@ class MeshEnds:
     """Worker 0's ends of the inboxes, by listener and worker."""
 
     def pass_on(self, listener: str, worker: int, accepted: socket.socket) -> bool:
-        """Give a connection to a worker; False if its inbox is full (some hundred) or closed."""
+        """Give a connection to a worker; return False if its inbox is closed or full.
+
+        An inbox holds a few hundred connections.
+        """
         try:
             socket.send_fds(self.outlets[listener, worker], [b"c"], [accepted.fileno()])
         except OSError:
@@ -50,7 +53,7 @@ class MeshEnds:
         return True
 
     def close(self) -> None:
-        """Close them in this process."""
+        """Close this process's copies of the worker's sockets."""
         for end in (*self.calls.values(), *self.inboxes.values(), *self.outlets.values()):
             end.close()
 

@@ -26,7 +26,10 @@ WATCH_S: Final = 1.0
 
 
 class Poll(Generic[T]):
-    """The latest results of one method in all workers; `own` is its object in the manager."""
+    """Keeps the latest result of calling one method in every worker.
+
+    `own` is the object on which worker 0, the manager, calls the method directly.
+    """
 
     def __init__(self, group: WorkerGroup, method: Callable[[Any], T], own: object) -> None:
         self._group = group
@@ -44,16 +47,19 @@ class Poll(Generic[T]):
             await self._ask(index)
 
     def close(self) -> None:
-        """Give up the open questions."""
+        """Cancel the calls that workers have not answered yet."""
         for task in self._asking.values():
             task.cancel()
 
     def latest(self) -> list[T]:
-        """The manager's result now, and the last answers of the others."""
+        """Call the method in worker 0 now, and return its result and the others' last answers."""
         return [self._method(self._own), *self._answers.values()]
 
     def overdue(self, seconds: float) -> list[int]:
-        """The workers that have owed an answer for this much running time."""
+        """Return the workers that have left a question unanswered for `seconds`.
+
+        Pauses of this process do not count as waiting time.
+        """
         now = self._clock.now()
         return sorted(index for index, at in self._asked_at.items() if now - at >= seconds)
 

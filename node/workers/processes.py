@@ -53,14 +53,18 @@ class _End(NamedTuple):
 
 @dataclass(frozen=True)
 class Parent:
-    """The manager, as a forked worker sees it."""
+    """A forked worker's connection to worker 0, the manager, which has forked it."""
 
     pipe: Connection
     control: socket.socket
     """For the `WorkerGroup`."""
 
     def wait_for_start(self) -> int | None:
-        """The incarnation of this start; None if the manager has given up."""
+        """Wait until the manager lets this worker open its store.
+
+        Returns the incarnation, which numbers the starts of the node, or None if the manager has
+        given up.
+        """
         incarnation: int | None = self.pipe.recv()
         return incarnation
 
@@ -70,7 +74,10 @@ class Parent:
         self.pipe.send(_End(line, EXIT_FATAL))
 
     def report_open(self, audit_head: bytes) -> None:
-        """This worker has opened its store."""
+        """Tell the manager that this worker's store is open.
+
+        `audit_head` is the store's copy of the number and hash of the audit trail's last line.
+        """
         self.pipe.send(audit_head)
 
 
@@ -110,7 +117,7 @@ class _Child:
 
 
 class Children:
-    """The workers besides the manager; none in a node with one worker."""
+    """The worker processes that worker 0 has forked; there are none in a node with one worker."""
 
     def __init__(self) -> None:
         self._children: list[_Child] = []
@@ -150,7 +157,11 @@ class Children:
                 child.pipe.send(incarnation)
 
     def wait_until_open(self) -> list[bytes]:
-        """The head of the audit trail in each worker's store; raises StartRefused."""
+        """Wait until every forked worker has opened its store; raises StartRefused if one fails.
+
+        Returns each store's copy of the number and hash of the audit trail's last line, by which
+        the node notices lost lines.
+        """
         heads = []
         for child in self._children:
             if isinstance(message := child.receive(), _End):
@@ -159,7 +170,10 @@ class Children:
         return heads
 
     async def connect(self, group: WorkerGroup, closing: AsyncExitStack) -> None:
-        """Add the workers to the group; until `closing` stops them, their end ends the node."""
+        """Add the workers to the group.
+
+        From then on, the node exits if one of them does, until `closing` stops them.
+        """
         loop = asyncio.get_running_loop()
         closing.callback(group.close)
         for child in self._children:
@@ -190,7 +204,10 @@ class Children:
 def _run_child(
     index: int, manager: int, parent: Parent, work: Callable[[int, Parent], None]
 ) -> NoReturn:
-    """Never returns: the callers' frames belong to the manager."""
+    """Run `work` in the forked process, and then exit.
+
+    It must never return, because the process would then continue with the manager's code.
+    """
     code = EXIT_UNEXPECTED
     try:
         end_with_parent(manager)

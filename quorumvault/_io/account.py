@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from quorumvault._io.runner import Access, Runner
 from quorumvault._io.storage import Storage
 from quorumvault._io.stored_state import open_state
-from quorumvault._io.token import NamedToken
-from quorumvault._protocol.core import encode_binary
+from quorumvault._io.token import NamedToken, SelfSigned
+from quorumvault._values.core import encode_binary
 from quorumvault.errors import Unavailable, VaultError
 from quorumvault_engines._engines import CoreMemory
 
@@ -23,19 +23,25 @@ if TYPE_CHECKING:
 
     from quorumvault._io.token import Token
     from quorumvault._io.transport import Transport
-    from quorumvault._protocol.core import Message
-    from quorumvault._protocol.nodes import Endpoint
+    from quorumvault._values.core import Message
+    from quorumvault._values.nodes import Endpoint
     from quorumvault.state_store import StateStore
     from quorumvault_engines.api import Bytes32
 
 INFO_LIFETIME_S: Final = 300.0
-"""For so long, later calls use what earlier ones have learned about the nodes. Then the nodes race
-again, so that a near node that had failed returns."""
+"""How long calls reuse what earlier calls have learned about the nodes.
+
+After that, a call tries all nodes again to find the fastest, so that a near node is used again
+after a failure.
+"""
 _TIMEOUT_RANGE_MS: Final = 1, 86_400_000
 """The time limits that the core accepts."""
 
 PROCESS: Final = CoreMemory()
-"""Has the interrupted attempts of clients without a state file."""
+"""The core's memory for this whole process.
+
+It holds the interrupted attempts of clients that have no state file.
+"""
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=PROCESS.forget_guesses)
@@ -51,16 +57,19 @@ class Pool:
     opaque_public_key: Bytes32 | None
     timeout_s: float
     hazmat_identity_ksf: bool
-    nfd_guess: bool = True
+    nfd_guess: bool = False
     signing_keys: tuple[bytes, ...] | None = None
     memory: CoreMemory = field(default_factory=PROCESS.for_connection)
     known_since: float = field(default_factory=time.monotonic)
     previous: Pool | None = None
     previous_id: UUID | None = None
-    """The cluster id of the previous vault. A retired vault has an id here, but no pool."""
+    """The cluster id of the previous vault.
+
+    If that vault is retired, this id is set, but `previous` is None.
+    """
 
     def describe(self) -> Message:
-        """The vault, as a connection of the core has it."""
+        """Return this vault's settings in the form that the core takes for a connection."""
         return {
             "cluster_id": self.cluster_id,
             "endpoints": self.endpoints,
@@ -71,12 +80,25 @@ class Pool:
         }
 
     def forget_old_knowledge(self) -> None:
-        """Let the nodes of both vaults race again, if that is due."""
+        """Forget which nodes were fastest, if that knowledge is older than `INFO_LIFETIME_S`.
+
+        This covers both the current and the previous vault.
+        """
         if time.monotonic() - self.known_since >= INFO_LIFETIME_S:
             self.known_since = time.monotonic()
             self.memory.forget_nodes()
             for each in filter(None, (self, self.previous)):
                 each.transport.retire_connections()
+
+
+def _token_for(operation: Message, token: Token) -> Token:
+    """Return the token function to use for this operation.
+
+    Tokens that we sign with a tenant's key get the scope `vault:undo` only for `status` and `undo`,
+    because the scope changes no other answer.
+    """
+    wants_undo = operation["type"] in {"status", "undo"}
+    return token.with_undo() if wants_undo and isinstance(token, SelfSigned) else token
 
 
 class Account:
@@ -105,9 +127,12 @@ class Account:
     async def call(
         self, operation: Message, timeout_s: float | None = None, *, read_only: bool = False
     ) -> Message:
-        """Return the core's outcome. A `read_only` call works even if no state can be written."""
+        """Run one operation in the core, and return its outcome.
+
+        A `read_only` call works even if no state can be written.
+        """
         began, timeout_s = time.monotonic(), timeout_s or self.pool.timeout_s
-        async with self._turn(began + timeout_s, read_only=read_only) as storage:
+        async with self._locked(began + timeout_s, read_only=read_only) as storage:
             self.pool.forget_old_knowledge()
             least_ms, most_ms = _TIMEOUT_RANGE_MS
             task = {
@@ -118,7 +143,8 @@ class Account:
                 "operation": operation,
             }
             vaults = {
-                role: Access(pool.transport, token) for role, (pool, token) in self._vaults.items()
+                role: Access(pool.transport, _token_for(operation, token))
+                for role, (pool, token) in self._vaults.items()
             }
             runner = Runner(vaults, storage, skips_argon2=self.pool.hazmat_identity_ksf)
             return await runner.run(task, self._memory)
@@ -130,8 +156,11 @@ class Account:
         return {**vaults, "retired": retired, "account": name}
 
     @contextlib.asynccontextmanager
-    async def _turn(self, deadline: float, *, read_only: bool = False) -> AsyncIterator[Storage]:
-        """Wait for the earlier calls of this object."""
+    async def _locked(self, deadline: float, *, read_only: bool = False) -> AsyncIterator[Storage]:
+        """Hold the account's lock for one call, and yield that call's access to the state.
+
+        It waits for the earlier calls of this object, but at most until `deadline`.
+        """
         try:
             asyncio.get_running_loop()
         except RuntimeError:
@@ -151,9 +180,12 @@ class Account:
             ) from None
         storage = Storage(self._store, read_only=read_only)
         try:
-            yield storage
-        finally:
             try:
-                await storage.unlock()
+                yield storage
             finally:
-                lock.release()
+                await storage.unlock()
+        except asyncio.CancelledError:
+            await storage.reopen_attempt()
+            raise
+        finally:
+            lock.release()

@@ -1,7 +1,7 @@
-"""Runs a blocking call, in the same way in every host.
+"""Runs the SDK's blocking calls in a background event loop, whatever framework the app uses.
 
-All blocking calls of a process share one event loop. It has a thread of the operating system, and
-the app's loop policy has no say in it. `caller.py` has the side of the waiting thread.
+All blocking calls of a process share that loop. It runs in a thread of the operating system, and
+ignores the app's event loop policy. `caller.py` has the code for the thread that waits.
 """
 
 from __future__ import annotations
@@ -52,7 +52,10 @@ def run(call: Coroutine[object, object, T], timeout_s: float) -> T:
 
 
 def run_close(close: Callable[[], Coroutine[object, object, None]]) -> None:
-    """Close connections. The garbage collector may call this in any thread, or at the exit."""
+    """Run a coroutine that closes connections, in the background loop.
+
+    The garbage collector may call this in any thread, or while Python exits.
+    """
     background = None if sys.is_finalizing() else _backgrounds.get(os.getpid())
     if background is None:  # there are no connections, or the system is about to close them
         return
@@ -81,7 +84,10 @@ def _background() -> _Background:
 
 
 def _run_loop(started: SimpleQueue[Exception | None]) -> None:
-    """The loop is made in its own thread, to which gevent and eventlet bind its sockets."""
+    """Create the background event loop, and run it in the current thread.
+
+    It must be created here, because gevent and eventlet bind its sockets to the creating thread.
+    """
     try:
         loop = EventLoop()
     except Exception as error:  # noqa: BLE001 - the caller raises it

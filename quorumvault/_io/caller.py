@@ -1,8 +1,8 @@
-"""The caller of a blocking call, while the SDK's event loop runs that call.
+"""What the app's thread does while it waits for the SDK's event loop to run a blocking call.
 
-While it waits, the caller does whatever touches the app: it starts the threads of the app's
-functions, and hands log records to the app's handlers. So these threads descend from their own
-caller, and under gevent they are greenlets among the app's own.
+The waiting thread does everything that touches the app. It starts the threads that run the app's
+functions, and passes log records to the app's handlers. So each such thread is started by the
+caller that it works for, and under gevent it is one of the app's greenlets.
 """
 
 from __future__ import annotations
@@ -28,8 +28,9 @@ if TYPE_CHECKING:
 
 CHECK_S: Final = 1.0
 MAX_MISSED_CHECKS: Final = 3
-"""After its time limit, a call waits only while the loop answers a check every CHECK_S. Checks are
-counted, not timed, so that a process that was suspended does not give up when it wakes."""
+"""After its time limit, a call checks every CHECK_S that the event loop still responds, and gives
+up after this many missed checks. It counts checks instead of measuring time, so that a process that
+was suspended does not give up when it wakes."""
 
 T = TypeVar("T")
 
@@ -37,7 +38,11 @@ _caller: Final[ContextVar[Caller[object] | None]] = ContextVar("caller", default
 
 
 def in_callers_thread(job: Callable[[], object]) -> None:
-    """Have the blocking caller run a short job. With `AsyncVault`, this is the caller's thread."""
+    """Run a short job in the thread that has called the SDK.
+
+    A blocking call hands the job to its waiting thread. `AsyncVault` already runs in the caller's
+    thread, so it runs the job directly.
+    """
     if not _ask_caller(job):
         job()
 
@@ -48,7 +53,11 @@ def _ask_caller(job: Callable[[], object]) -> bool:
 
 
 def _log_in_callers_thread(*arguments: Any, **options: Any) -> logging.LogRecord:
-    """Even making a record can deadlock the loop, because eventlet takes a patched lock for it."""
+    """Let the waiting caller's thread create and handle a log record, if there is a caller.
+
+    Even creating a record can deadlock the event loop, because eventlet takes a patched lock for
+    it.
+    """
     make = partial(type(log).makeRecord, log, *arguments, **options)
     return _HANDED_OVER if _ask_caller(lambda: log.handle(make())) else make()
 
@@ -59,7 +68,10 @@ log.filters.insert(0, lambda record: record is not _HANDED_OVER)
 
 
 class Caller(Generic[T]):
-    """One blocking call. The loop wakes the caller for each job, and when the call has ended."""
+    """Lets the app's thread wait for one blocking call that runs in the SDK's event loop.
+
+    The loop wakes that thread when it has a job for it, and when the call has ended.
+    """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, loop_thread: int, call: Coroutine[object, object, T]
@@ -75,7 +87,7 @@ class Caller(Generic[T]):
     # ------------------------------------------------------------ in the caller's thread
 
     def wait(self, timeout_s: float) -> T:
-        """Begin the call, and serve it until it has a result."""
+        """Start the call in the loop, run the jobs that it hands over, and return its result."""
         try:
             self._loop.call_soon_threadsafe(self._begin)  # with a copy of the caller's context
             self._serve(time.monotonic() + timeout_s)
@@ -110,7 +122,10 @@ class Caller(Generic[T]):
     # ------------------------------------------------------------ in the loop's thread
 
     def ask(self, job: Callable[[], object]) -> bool:
-        """Hand a job to the caller, unless this is another thread or the call has ended."""
+        """Hand a job to the waiting thread, and return whether that was possible.
+
+        It is possible only from the loop's thread, and only until the call has ended.
+        """
         if native.thread_id() != self._loop_thread or self._has_ended:
             return False
         self._jobs.append(job)

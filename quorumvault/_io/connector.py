@@ -1,8 +1,9 @@
-"""Opens connections so that one bad address of a name never hides a good one.
+"""Opens connections so that one bad address of a host name never hides a good one.
 
-aiohttp races only TCP. An address that accepts TCP and then stalls, or that belongs to another
-server, would win every time. So the process remembers where a handshake has failed, and gives the
-other addresses a head start (docs/protocol/client.md, "Names and addresses").
+aiohttp takes the address that first accepts TCP, without waiting for TLS. An address that accepts
+TCP and then stalls, or that belongs to another server, could be chosen every time. So the process
+remembers where a handshake has failed, and tries the other addresses first
+(docs/protocol/client.md, "Names and addresses").
 """
 
 from __future__ import annotations
@@ -33,28 +34,31 @@ if TYPE_CHECKING:
     from quorumvault._io.messages import Race
 
 STALLED_S: Final = 1.0
-"""A handshake that takes longer goes on, but counts as failed until it succeeds."""
+"""After this time, a TLS handshake counts as failed until it succeeds. It is not aborted."""
 HEAD_START_S: Final = 1.0
-"""How long a failed address waits for the others to accept TCP."""
+"""How long the other addresses get to accept TCP before one that failed earlier is tried too."""
 MAX_FAILURES: Final = 1000
 _RESET_ON_CLOSE: Final = struct.pack("HH" if os.name == "nt" else "ii", 1, 0)
-"""A `struct linger`. The kernel wakes a node for an unused connection unless it ends in a reset."""
+"""The `struct linger` that makes closing a socket send a TCP reset.
+
+If an unused connection ended normally, the server's kernel would wake the node for it.
+"""
 
 _failed_at: Final[dict[tuple[str, int, str], float]] = {}
 """The time of the last failed handshake, by name, port and address."""
 
 
 class _OutrunError(ssl.SSLError):
-    """Ends the handshake of a request that has lost its race, before its first byte."""
+    """Stops a request before its TLS handshake, because enough others have connected first."""
 
 
 class Dial:
-    """The progress of one request towards a connection.
+    """The state of one request's attempt to connect.
 
     Attributes:
-        is_outrun: other requests have taken all places of its race.
-        head_start: ends the try that leaves out the failed addresses.
-        has_left_out: that try has left out an address, and has not begun a handshake.
+        is_outrun: whether enough other requests of its `Race` have connected first.
+        head_start: the timeout of the first try, which skips the addresses that failed earlier.
+        has_left_out: whether that try has skipped an address, and has not begun a handshake yet.
 
     """
 
@@ -69,7 +73,11 @@ class Dial:
         self._stall: asyncio.TimerHandle | None = None
 
     def choose(self, host: str, port: int, found: list[ResolveResult]) -> list[ResolveResult]:
-        """The addresses to try. If all have failed, the oldest failure has the head start."""
+        """Return the addresses to try.
+
+        The first try uses only those without a failure, or else the one whose failure is oldest.
+        The second try uses all of them.
+        """
         times = {x["host"]: _failed_at.get((host, port, x["host"]), -math.inf) for x in found}
         if self.head_start is None:
             return sorted(found, key=lambda each: times[each["host"]])
@@ -81,7 +89,11 @@ class Dial:
         return best
 
     def open_socket(self, address: aiohttp.AddrInfoType) -> socket.socket:
-        """After a failed handshake, aiohttp goes on with further addresses of the same family."""
+        """Create the socket for the next address that aiohttp tries.
+
+        If a handshake was in progress, record it as failed. After such a failure, aiohttp goes on
+        with further addresses of the same family.
+        """
         if self.is_outrun:
             raise _OutrunError
         if self._stall and self._peer:
@@ -94,7 +106,10 @@ class Dial:
         return made
 
     def begin_handshake(self) -> None:
-        """Call this between TCP and TLS. It raises ssl.SSLError if the request is outrun."""
+        """Record that TCP has connected. Call this before the TLS handshake begins.
+
+        It raises ssl.SSLError if enough other requests of the same `Race` have connected first.
+        """
         if self.head_start is not None and not self.head_start.expired():
             self.head_start.reschedule(None)
             self.has_left_out = False
@@ -122,7 +137,7 @@ class Dial:
                 _failed_at.pop((*self._name, self._peer), None)
 
     def explain(self, *causes: str) -> str:
-        """The causes of the last failures, each with its address unless the URL shows that."""
+        """Describe the last failures to connect, with the address of each where that helps."""
         addresses = [self._peer] if self._peer else [address for address, _ in self._tried]
         if self._name is None or len(addresses) < len(causes):
             return ", ".join(dict.fromkeys(causes))
@@ -133,15 +148,18 @@ class Dial:
         return ", ".join(f"{address}: {cause}" for address, cause in found.items())
 
     def explain_timeout(self) -> str:
-        """The step that has not ended."""
+        """Describe the step at which connecting has timed out, for an error message."""
         if not self._tried:
             return "no address was tried yet"
         return self.explain("no TLS handshake" if self._peer else "no TCP connection")
 
 
 current_dial: Final[ContextVar[Dial]] = ContextVar("dial")
-"""Belongs to the request that is being sent. aiohttp has no hook between TCP and TLS, but asyncio
-begins the handshake in the context of the request."""
+"""The `Dial` of the request that is being sent.
+
+It is a context variable because aiohttp has no hook between TCP and TLS, but asyncio begins the
+handshake in the context of the request.
+"""
 
 
 def _note_failure(host: str, port: int, address: str) -> None:
@@ -158,7 +176,10 @@ class _ChoosingResolver(Resolver):
 
 
 class Connector(TCPConnector):
-    """A pool of connections for requests that have a `current_dial`."""
+    """A pool of connections in which each request chooses the addresses to try.
+
+    Before it connects, a request must put its `Dial` in the context variable `current_dial`.
+    """
 
     def __init__(self, sockets: weakref.WeakSet[socket.socket], **options: Any) -> None:
         """Every new socket is added to `sockets`."""
@@ -189,7 +210,10 @@ class Connector(TCPConnector):
         return connection
 
     async def _connect_preferred(self, *args: Any, **kwargs: Any) -> Connection | None:
-        """Connect without the failed addresses; None if it is their turn."""
+        """Connect without using the addresses that failed earlier.
+
+        Return None if that did not work in time, so that the skipped addresses should be tried.
+        """
         dial = current_dial.get()
         try:
             async with asyncio.timeout(None) as dial.head_start:

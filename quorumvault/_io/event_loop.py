@@ -1,8 +1,9 @@
-"""The event loop of blocking calls, where a token function can start threads and commands.
+"""The event loop for blocking calls. It lets a token function start threads and subprocesses.
 
-asyncio's own loop would run threads and commands from the loop's thread. Under gevent, the app's
-sockets and all commands fail there. Up to Python 3.13, it would also ask the app's loop policy to
-watch a command, which uvloop's cannot. So this loop leaves both to a `Worker` of the caller.
+asyncio's own loop would start both from the loop's thread. Under gevent, the app's sockets and all
+subprocesses fail there. Up to Python 3.13, asyncio would also ask the app's loop policy to watch a
+subprocess, which uvloop's policy cannot do. So this loop leaves both to a `Worker` that the caller
+starts.
 """
 
 from __future__ import annotations
@@ -29,14 +30,14 @@ else:
     from asyncio import SelectorEventLoop as _StandardLoop
 
 MAX_JOB_THREADS: Final = min(32, (os.cpu_count() or 1) + 4)
-"""As many as asyncio's own executor has."""
+"""The most threads for `run_in_executor`. It is the same limit as in asyncio's own executor."""
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
 
 class EventLoop(_StandardLoop):
-    """The platform's standard loop, except for threads and commands."""
+    """The platform's standard event loop, except for how it starts threads and subprocesses."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -53,7 +54,10 @@ class EventLoop(_StandardLoop):
     def run_in_executor(
         self, executor: Executor | None, func: Callable[[*Arguments], T], *args: *Arguments
     ) -> asyncio.Future[T]:
-        """Without an executor, use a new thread, which has nothing of another caller."""
+        """Run a function in the given executor, in the app's default one, or in a new thread.
+
+        A new thread is used so that it shares no thread-local state with another caller.
+        """
         if executor := executor or self._apps_executor:
             return super().run_in_executor(executor, func, *args)
         result: asyncio.Future[T] = self.create_future()
@@ -124,7 +128,7 @@ class EventLoop(_StandardLoop):
 
 
 class _Command(BaseSubprocessTransport):
-    """The transport of a process that a worker has started, and waits for."""
+    """The asyncio transport of a subprocess that a `Worker` has started and waits for."""
 
     def _start(self, *_: object, **options: Any) -> None:
         self._proc = options["process"]

@@ -20,15 +20,20 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 PAUSE_S: Final = 2.0
-"""If the shutdown has not begun by then, the loop goes on: a host may run or clear the `atexit`
-functions and stay alive. The exit waits just as long for a loop that is blocked."""
+"""The longest time for which the loop pauses.
+
+If the shutdown has not begun by then, the loop goes on, because a program may run or clear the
+`atexit` functions and stay alive. The exit waits equally long for a blocked loop to reach its
+pause.
+"""
 
 
 def pause_at_exit(loop: asyncio.AbstractEventLoop) -> None:
-    """Call this in the loop's thread.
+    """Make the loop pause after all `atexit` functions have run. Call it in the loop's thread.
 
-    Any `atexit` function may still need the loop, and none can ask to be the last. But Python drops
-    their arguments when all of them have run, also those of one that was registered meanwhile.
+    Any `atexit` function may still need the loop, and none can ask to run last. But Python frees
+    their arguments after all of them have run, even those of a function that was registered
+    meanwhile. So the pause begins when such an argument is freed.
     """
     atexit.register(lambda _: None, _PauseWhenDropped(loop))
 

@@ -30,7 +30,10 @@ class Request:
 
 @dataclass(slots=True, eq=False)
 class Race:
-    """Of the requests that share a race, only the first ones to connect go on with TLS."""
+    """Limits a group of simultaneous requests to the first `places` that connect.
+
+    The others stop before their TLS handshake.
+    """
 
     places: int
 
@@ -60,15 +63,15 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class NoAnswer:
-    """No response has come that answers or refuses the request.
+    """The result of a request that got neither an answer nor a refusal from the node.
 
     Attributes:
         sent: the request may have reached the node.
-        cannot_connect: the last copy got no connection. An earlier one may have been `sent`.
-        timeout: time was up; otherwise the connection was refused or lost.
-        obstacle: the certificate was refused, or the proxy has refused.
-        outrun: it lost a race, and sent nothing.
-        connected: it was only to open a connection, and has done so.
+        cannot_connect: the last try got no connection. An earlier try may have been `sent`.
+        timeout: the time limit has passed. Otherwise the connection was refused or lost.
+        obstacle: set if we refused the certificate, or if the proxy refused the request.
+        outrun: other requests of its `Race` connected first, so it sent nothing.
+        connected: the request was only meant to open a connection, and has done so.
         cached: a cache has answered in place of the node.
 
     """
@@ -84,7 +87,7 @@ class NoAnswer:
 
     @property
     def cause(self) -> str:
-        """The core's name for this."""
+        """The name by which the core knows this kind of result, such as "timeout"."""
         if self.connected or self.outrun:
             return "connected" if self.connected else "outrun"
         if self.timeout:

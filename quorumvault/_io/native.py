@@ -33,7 +33,7 @@ thread_id: Final = _thread.get_ident
 
 
 class Signal:
-    """One thread sends it once, and another waits for it without running any greenlet."""
+    """An event that one thread sets once, and another waits for without running any greenlet."""
 
     def __init__(self) -> None:
         self._unsent = new_lock()
@@ -49,7 +49,10 @@ class Signal:
 
 
 def start_thread(work: Callable[[], object]) -> None:
-    """Return when the thread runs. One that begins during the shutdown can crash Python 3.11."""
+    """Start a thread of the operating system, and wait until it runs.
+
+    The wait is needed because a thread that begins during the shutdown can crash Python 3.11.
+    """
     has_begun = Signal()
 
     def run() -> None:

@@ -1,7 +1,8 @@
-"""The proxy of HTTPS_PROXY, which only tunnels TLS.
+"""Chooses the proxy that HTTPS_PROXY names, and limits the tries of the proxy's password.
 
-A company locks an account after a few wrong passwords. So connections wait for the proxy's answer
-to the first one, and a call never repeats a password that the proxy has refused.
+The proxy only tunnels TLS. A company may lock a user's proxy account after a few wrong passwords.
+So further connections wait until the proxy has answered the first connection, and a call never
+repeats a password that the proxy has refused.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ if TYPE_CHECKING:
     from types import SimpleNamespace
 
 FIRST_ANSWER_S: Final = 1.0
-"""The wait for the first connection. If that takes longer, it is probably the node that is slow."""
+"""How long a call's other connections wait for the proxy's answer to its first one.
+
+If that takes longer, the node is probably slow, and not the proxy.
+"""
 MAX_CALLS: Final = 1000
 """The number of calls whose first connection is remembered."""
 
@@ -34,7 +38,10 @@ class ProxyError(Exception):
 
 
 def proxy_for(url: str) -> str | None:
-    """From HTTPS_PROXY and NO_PROXY; never for this machine."""
+    """Return the proxy that HTTPS_PROXY and NO_PROXY select for this URL, or None.
+
+    A loopback address never uses a proxy.
+    """
     parts = urllib.parse.urlsplit(url)
     host = (parts.hostname or "").removesuffix(".")
     if is_loopback(host):
@@ -46,7 +53,10 @@ def proxy_for(url: str) -> str | None:
 
 
 def _is_exempt(host: str, netloc: str) -> bool:
-    """Python's own rules, and also curl's: IPv6 needs no brackets, and final dots do not count."""
+    """Whether NO_PROXY exempts this host, by Python's rules or by those of curl.
+
+    By curl's rules, an IPv6 address needs no brackets, and a final dot is ignored.
+    """
     if any(map(urllib.request.proxy_bypass, {netloc, re.sub(r"\.(?=:|$)", "", netloc)})):
         return True
     entries = urllib.request.getproxies().get("no", "").split(",")
@@ -80,7 +90,7 @@ def name_of(proxy: str) -> str:
 
 @dataclass(slots=True)
 class _Try:
-    """The first connection of a call, while the proxy is not known to accept the password."""
+    """A call's first connection, which finds out whether the proxy accepts the password."""
 
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     refusal: aiohttp.ClientHttpProxyError | None = None

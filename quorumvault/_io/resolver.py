@@ -20,7 +20,10 @@ from quorumvault._io.threads import in_own_thread
 JOIN_S: Final = 1.0
 """Connections share a running lookup for so long, so a name takes one thread a second at most."""
 KEEP_S: Final = 10.0
-"""How long the addresses of a name are used unless a connection fails, as in aiohttp's cache."""
+"""How long the addresses of a name are cached, unless a connection fails.
+
+aiohttp's cache uses the same time.
+"""
 
 
 class Resolver(AbstractResolver):
@@ -38,7 +41,7 @@ class Resolver(AbstractResolver):
         if lookup is None or now - began >= _lifetime_s(lookup):
             lookup = in_own_thread(partial(_look_up, *key), "quorumvault-lookup")
             self._newest[key] = now, lookup
-        await asyncio.wait([lookup])  # `shield` would log a late failure, from Python 3.14 on
+        await asyncio.wait([lookup])  # `shield` would log a later failure, from Python 3.14 on
         return lookup.result()
 
     def forget(self, host: str) -> None:

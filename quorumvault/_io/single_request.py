@@ -27,9 +27,10 @@ async def send_single(
     *,
     waits_for_cache: bool = False,
 ) -> Reply:
-    """Send the request with an id of its own. Repeat a GET whose response may be a cache's.
+    """Send one request with a new request id, and return the node's own answer.
 
-    With `waits_for_cache`, repeat it while a cache answers, which may refresh itself.
+    A GET is repeated if its response may have come from a cache. With `waits_for_cache`, it is
+    repeated several times while a cache answers, because the cache may refresh itself.
     """
     import asyncio  # noqa: PLC0415 - a backup starts without it
 

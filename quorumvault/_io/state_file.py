@@ -20,9 +20,27 @@ if TYPE_CHECKING:
 MAX_STATE_BYTES: Final = 65_536
 """The core refuses a larger state."""
 
+_NEXT_STEPS: Final[dict[int | None, str]] = {
+    **dict.fromkeys(
+        (errno.EMFILE, errno.ENFILE), "; close some files or raise their limit, and try again"
+    ),
+    **dict.fromkeys(
+        (errno.EACCES, errno.EPERM, errno.EROFS), "; let this user write the file and its folder"
+    ),
+    **dict.fromkeys(
+        (errno.ENOENT, errno.ENOTDIR, errno.EEXIST, errno.ENAMETOOLONG, errno.ELOOP),
+        "; choose another path",
+    ),
+}
+"""The advice that an error message gives for each errno.
+
+Another path is advised only if no file can exist at this one, because a new path would lose the
+saved attempts.
+"""
+
 
 def reason_of(error: Exception) -> StateReason:
-    """Why a file or a store has failed with this exception."""
+    """Classify an exception of a state file or store, for example as "full" or "inaccessible"."""
     if isinstance(error, StateFileError):
         return error.reason
     is_full = isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EDQUOT}
@@ -63,9 +81,9 @@ class StateFile:
         except BlockingIOError as error:
             raise self.in_use() from error
         except OSError as error:
+            step = _NEXT_STEPS.get(error.errno, "")
             raise StateFileError(
-                f"cannot lock {self.name}: {error.strerror}; choose another path",
-                reason=reason_of(error),
+                f"cannot lock {self.name}: {error.strerror}{step}", reason=reason_of(error)
             ) from error
         try:
             yield
@@ -73,7 +91,7 @@ class StateFile:
             release_lock(held)
 
     def in_use(self) -> StateFileError:
-        """The error for a lock that another call has."""
+        """Return the error which says that another call holds the lock."""
         return StateFileError(
             f"{self.name} is in use by another call; wait until it is over", reason="in-use"
         )

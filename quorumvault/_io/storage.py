@@ -1,8 +1,8 @@
-"""One call's use of the state: it locks, loads, saves and unlocks.
+"""Locks, loads, saves and unlocks the account's saved state on behalf of one call.
 
 A disk or an application's store can hang, and a thread cannot be stopped. So the core stops
 waiting, while the operation goes on in the background. The lock is released only after that
-operation has ended, because a late write must never replace the state of a later call.
+operation has ended, because a delayed write must never replace the state of a later call.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import contextvars
 import time
+from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -23,23 +24,27 @@ if TYPE_CHECKING:
     from quorumvault._io.state_file import StateFile
 
 UNLOCK_S: Final = 5.0
-"""How long a call waits for the release of its lock, unless the storage hangs."""
+"""How long a call waits for its lock to be released. It does not wait if the storage hangs."""
 _EMPTY: Final = '{"format":1}'
 
 T = TypeVar("T")
 
 
 class Storage:
-    """The state during one call. The methods raise StateFileError.
+    """One call's access to the account's saved state. The methods raise StateFileError.
 
     Attributes:
         hangs: the core has given up on an operation.
+        has_closed_attempt: the last save has closed the attempt of a wrong password.
 
     """
 
     def __init__(self, file: StateFile, *, read_only: bool = False) -> None:
-        """If no lock can be made, a call that is `read_only` saves nothing."""
-        self.name, self.hangs = file.name, False
+        """Prepare one call. A `read_only` call works without a lock, but then saves nothing."""
+        self.name, self.is_durable = file.name, file.durable
+        self.hangs = self.has_closed_attempt = False
+        self._versions: deque[str | None] = deque(maxlen=2)
+        """The state before and after the last save."""
         self._file, self._read_only = file, read_only
         self._held = contextlib.ExitStack()
         self._is_locked = False
@@ -47,18 +52,41 @@ class Storage:
         self._context = contextvars.copy_context()  # the caller's, for the app's store
 
     async def load(self) -> str | None:
-        """Take the lock without waiting, and read the state. It is `in-use` if that fails."""
-        return await self._run(self._lock_and_read)
+        """Take the lock without waiting, and read the state.
+
+        If somebody else holds the lock, the error has the reason `in-use`.
+        """
+        self._versions.append(await self._run(self._lock_and_read))
+        return self._versions[-1]
 
     async def save(self, text: str) -> None:
         """Replace the state."""
         if self._is_locked:
             await self._run(partial(self._file.write, text))
+            self._versions.append(text)
 
     def put_back(self, text: str | None) -> None:
-        """Undo a write after it has ended, and do not wait for that."""
+        """Queue a write that restores this earlier state after the running write, and return."""
         if self._is_locked and self._file.durable:
             self._start(partial(self._file.write, text or _EMPTY))
+
+    async def reopen_attempt(self) -> None:
+        """Restore the state from before the last save, if that save closed a wrong guess.
+
+        Call it after `unlock`, if the caller will never learn that the password was wrong. Its next
+        call with that password then continues the attempt, and costs no second guess.
+        """
+        if not (self.has_closed_attempt and self.is_durable):
+            return
+        again, before, after = Storage(self._file), self._versions[0], self._versions[-1]
+
+        def undo() -> None:
+            with contextlib.suppress(StateFileError):  # This costs no more than the guess.
+                if again._lock_and_read() == after:  # or else another call has used the state
+                    self._file.write(before or _EMPTY)
+
+        again._start(undo)
+        await again.unlock()
 
     async def remove(self, empty: str) -> None:
         """Take the lock if the call lacks it, and remove the state."""
@@ -82,18 +110,21 @@ class Storage:
         return self._file.read()
 
     async def unlock(self) -> None:
-        """Release the lock. Even a cancelled caller waits, so that its next call finds it free."""
+        """Release the lock, and wait until it is free.
+
+        Even a cancelled caller waits, so that its next call can take the lock.
+        """
         if self._worker is None:
             return
-        released = self._start(self._held.close, is_last=True)
+        unlocked = self._start(self._held.close, is_last=True)
         until = time.monotonic() + (0.0 if self.hangs else UNLOCK_S)
         cancelled: asyncio.CancelledError | None = None
-        while not released.done() and time.monotonic() < until:
+        while not unlocked.done() and time.monotonic() < until:
             try:
-                await asyncio.wait([released], timeout=until - time.monotonic())
+                await asyncio.wait([unlocked], timeout=until - time.monotonic())
             except asyncio.CancelledError as error:
                 cancelled = error
-        if released.cancel():  # this ends only the wait
+        if unlocked.cancel():  # this ends only the wait
             self._file.is_busy = self._worker.is_running
         if cancelled is not None:
             raise cancelled
@@ -102,6 +133,9 @@ class Storage:
         return await self._start(work) if self._file.durable else work()
 
     def _start(self, work: Callable[[], T], *, is_last: bool = False) -> asyncio.Future[T]:
-        """All work of a call shares a thread, and so a database connection that is thread-local."""
+        """Queue work in the call's storage thread.
+
+        A call uses only one thread, so the app's store can use a thread-local database connection.
+        """
         self._worker = self._worker or Worker("quorumvault-state")
         return self._worker.submit(partial(self._context.run, work), is_last=is_last)

@@ -1,4 +1,7 @@
-"""The two ways out of an event loop: a `Worker` for what may hang, and `compute` for Argon2id."""
+"""Runs blocking work outside the event loop.
+
+A `Worker` is for work that may hang, and `compute` is for Argon2id.
+"""
 
 from __future__ import annotations
 
@@ -20,17 +23,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 LOOK_AGAIN_S: Final = 1.0
-"""An idle worker looks for work this often, because Ctrl-C can keep its caller from waking it."""
+"""An idle worker checks for work this often, because Ctrl-C can interrupt its caller before the
+caller has woken it."""
 
 T = TypeVar("T")
 
 
 class Worker:
-    """One thread that runs work in the given order. It delays no other work.
+    """A thread that runs queued work in order. If that work hangs, no other worker is delayed.
 
-    The app's functions, the disk and name lookups run in workers. The caller starts the thread, so
-    under gevent it is a greenlet among the app's own, which can use the app's sockets and locks.
-    Cancelling a future ends only the wait for it.
+    Workers run the app's functions, disk access and name lookups. The caller starts the thread, so
+    under gevent it is one of the app's greenlets, and can use the app's sockets and locks.
+    Cancelling a future ends only the wait for it, and not the work.
     """
 
     def __init__(self, name: str, *, delays_exit: bool = False) -> None:
@@ -87,7 +91,10 @@ def compute(work: Callable[[], T]) -> asyncio.Future[T]:
 
 
 class _Computations:
-    """Threads that end when nothing waits. Python's executors refuse work once the exit begins."""
+    """Runs computations in at most one thread per core. A thread ends when the queue is empty.
+
+    Python's executors cannot be used, because they refuse work once the interpreter begins to exit.
+    """
 
     def __init__(self) -> None:
         self._lock = native.new_lock()
@@ -118,7 +125,7 @@ class _Computations:
 
 @functools.cache
 def _computations(_pid: int) -> _Computations:
-    """One for each process, because a fork copies no threads."""
+    """Return the threads of this process. A forked child needs its own, as it inherits none."""
     return _Computations()
 
 

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from quorumvault._io.threads import in_own_thread
+from quorumvault._values.wire import decode_problem
 from quorumvault.errors import Denied
 from quorumvault_engines.api import LARGEST_TOKEN_BYTES, Code
 
@@ -36,26 +37,33 @@ class NamedToken:
 
 
 class SelfSigned:
-    """A token function that signs its user in anew with each token."""
+    """A token function that signs tokens itself, each of which counts as a new sign-in."""
 
     __slots__ = ()
 
+    def with_undo(self) -> Token:
+        """Return a token function whose tokens also have the scope `vault:undo`."""
+        raise NotImplementedError
+
 
 async def await_new_sign_in(source: object, refusal: bytes) -> None:
-    """Wait until the next token counts as the later sign-in for which the vault has asked.
+    """If the vault has asked for a new sign-in, wait until a self-signed token counts as one.
 
-    The vault compares sign-ins in whole seconds (state-machine.md, Sign-ins).
+    That is at the next full second, because the vault compares sign-ins in whole seconds
+    (state-machine.md, Sign-ins).
     """
-    if isinstance(source, SelfSigned) and Code.SIGN_IN_REQUIRED.encode() in refusal:
+    if isinstance(source, SelfSigned) and decode_problem(refusal).code == Code.SIGN_IN_REQUIRED:
         next_second = int(time.time()) + 1
         await asyncio.sleep(next_second - time.time() + _EARLY_WAKE_S)
 
 
 async def get_token(source: Token) -> str:
-    """The token; a plain function runs in a thread, because it may wait for a server.
+    """Get the bearer token from the app's text or function, and check its form.
+
+    A function that is not async runs in a thread, because it may wait for a server.
 
     Raises:
-        Denied: it can't be a token.
+        Denied: the value does not have the form of a token.
 
     """
     token: object = source

@@ -16,12 +16,15 @@ if TYPE_CHECKING:
 
 
 def new_wakeup() -> _ByQueue | _BySocket:
-    """The loop calls `send` and `send_last`, and the caller calls `wait` and `close`."""
+    """Return an object with which the event loop wakes a blocked caller.
+
+    The loop calls `send` and `send_last`, and the caller calls `wait` and `close`.
+    """
     return _ByQueue() if inspect.isbuiltin(select.select) else _BySocket()
 
 
 class _ByQueue:
-    """For threads. It takes none of the process's file descriptors."""
+    """Wakes a caller that is a thread through a queue, which needs no file descriptor."""
 
     def __init__(self) -> None:
         self._queue: SimpleQueue[bool] = SimpleQueue()
@@ -42,7 +45,10 @@ class _ByQueue:
 
 
 class _BySocket:
-    """For gevent and eventlet, whose patched selector lets the other greenlets run."""
+    """Wakes the caller through a pair of sockets, under gevent and eventlet.
+
+    Their patched selector lets the other greenlets run while the caller waits.
+    """
 
     def __init__(self) -> None:
         # Unpatched sockets belong to no thread. On Windows, only `socket` has this function.

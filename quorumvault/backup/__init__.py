@@ -164,5 +164,8 @@ def __dir__() -> list[str]:
 
 
 def _for_bundlers() -> None:
-    """Never called. A bundler follows this statement, but cannot follow `__getattr__`."""
+    """Make tools such as PyInstaller include the lazily imported modules. Never called.
+
+    They follow import statements, but cannot see what `__getattr__` imports.
+    """
     from quorumvault.backup import client_async  # noqa: F401, PLC0415

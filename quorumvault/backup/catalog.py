@@ -27,8 +27,8 @@ from quorumvault.backup.format.documents import FormerKey, Manifest, document_by
 from quorumvault.backup.format.keys import FORMAT_VERSION, KeyFolder, Keys
 from quorumvault.backup.format.manifest_v1 import SERIES_V1, ReaderV1, gate_name
 from quorumvault.backup.paths import comparable_device, path_text
-from quorumvault.backup.stored import parse_manifest_name, read_document, spare_name
-from quorumvault.backup.threads import default_threads, run_all
+from quorumvault.backup.stored import list_names, parse_manifest_name, read_document, spare_name
+from quorumvault.backup.threads import MAX_THREADS, default_threads, run_all
 from quorumvault.storage.errors import ObjectRefused, raise_damaged
 from quorumvault.storage.messages import Message, Remedy
 
@@ -60,7 +60,7 @@ class StoredBackup:
 
     @property
     def is_v1(self) -> bool:
-        """Whether it has format 1."""
+        """Whether the backup is in version 1 of the backup format."""
         return self.name.startswith(self.keys.folder_v1)
 
 
@@ -86,11 +86,10 @@ class Known:
 
     Attributes:
         series: the series of this device, which is preferred if no device is selected.
-        generation: the newest backup that this device knows of.
+        generation: the number of the newest backup that this device knows of.
         manifests: the names of its newest manifests, for `Catalog(expected=…)`.
         damaged: the objects that it has found damaged, for `Catalog(damaged=…)`.
         refused: the objects that the storage refused at the last attempt to read them.
-
     """
 
     series: bytes | None = None
@@ -100,7 +99,7 @@ class Known:
     refused: set[str] = field(default_factory=set)
 
     def catalog(self, storage: Storage, keys: Keys, threads: int | None = None) -> Catalog:
-        """The catalog for an operation that only reads."""
+        """Return the catalog of the storage's backups, for an operation that only reads."""
         storage.refusals.begin(self.refused)
         return Catalog(
             storage,
@@ -115,21 +114,24 @@ class Known:
 class Catalog:
     """The backups of all devices, under one key and under the keys that it has replaced.
 
-    The `former` keys are included even if the storage has no link to them. The `expected`
-    manifests are asked for by name, even if the listing lacks them. A manifest or former key that
-    the storage refuses is an error, unless the caller can do without it and sets `skip_refused`.
+    The `former` keys are included even if the storage holds no encrypted copy of them. The
+    `expected` manifests are asked for by name, even if the listing lacks them. A manifest or former
+    key that the storage refuses is an error, unless the caller can do without it and sets
+    `skip_refused`.
 
     Attributes:
         all_keys: `keys`, then the former ones.
-        backups: newest first.
-        unreadable: newest first.
+        backups: the backups whose manifests decrypt, newest first.
+        unreadable: the manifests that cannot be read, newest first.
         unreadable_keys: errors of former keys that can't be read; their backups are not found.
-        damaged: receives the name of each damaged object, also if another copy stands in.
+        damaged: receives the name of each damaged object, even if it has an intact copy.
+        threads: how many uploads of large chunks run at once on a slow link.
+        transfers: the number of threads for large chunks.
+        requests: the number of threads for small objects, and for checks that objects exist.
 
     Raises:
         FutureVersion: the storage has a folder of this key in a newer format.
         StorageError: the provider refused or failed.
-
     """
 
     def __init__(
@@ -148,7 +150,7 @@ class Catalog:
         self._expected = tuple(expected)
         self._skip_refused = skip_refused
         self.threads = threads or default_threads(storage)
-        # The threads for small chunks and for questions about objects.
+        self.transfers = threads or max(self.threads, min(MAX_THREADS, storage.parallel_requests))
         self.requests = threads or max(self.threads, storage.parallel_requests)
         # Backups share most pages, so intern them to save memory.
         self._pages: dict[Chunk, Chunk] = {}
@@ -157,21 +159,41 @@ class Catalog:
         self.unreadable: list[UnreadableBackup] = []
         self.unreadable_keys: list[Damaged | ObjectRefused] = []
         self.damaged = set() if damaged is None else damaged
-        self.folders = list_folders(storage)
-        check_versions(storage, [each for each in self.folders if each.key_id == keys.key_id.hex()])
         self.all_keys = list(dict.fromkeys((keys, *former)))
+        given = self.all_keys.copy()
+        self.folders, listed = storage.both(
+            lambda: list_folders(storage), lambda: self._list(given, "former/")
+        )
+        check_versions(storage, [each for each in self.folders if each.key_id == keys.key_id.hex()])
         for each in self.all_keys:  # the loop appends to this list
-            self._add_former_keys(each)
-        self.refresh(self._expected)
+            if each not in given:
+                listed |= self._list([each], "former/")
+            self._add_former_keys(each, listed)
+        self._update({name for name in listed if "/former/" not in name}, self._expected)
 
-    def _add_former_keys(self, keys: Keys) -> None:
-        """Find the former keys, also by name in case the listing is outdated."""
+    def _list(self, all_keys: Iterable[Keys], *more: str) -> set[str]:
+        """List the names of these keys' manifests and their spare copies.
+
+        The objects in the subfolders `more` of each key's folder are listed too.
+        """
+        prefixes = []
+        for keys in all_keys:
+            prefixes += [f"{keys.folder}/{folder}" for folder in more]
+            prefixes += [f"{folder}/manifests/" for folder in (keys.folder_v1, keys.folder)]
+            prefixes.append(f"{keys.folder}/spares/")
+        return list_names(self.storage, prefixes)
+
+    def _add_former_keys(self, keys: Keys, listed: Iterable[str]) -> None:
+        """Read the older keys that are stored encrypted under `keys`, and add them to `all_keys`.
+
+        They are also requested by name, in case the storage's listing is outdated.
+        """
         own = (KeyFolder.parse(name.partition("/")[0]) for name in self._expected)
         unknown = {folder.key_id for folder in (*self.folders, *own) if folder}
         unknown.difference_update(each.key_id.hex() for each in self.all_keys)
         prefix = f"{keys.folder}/former/"
-        listed = {stored.name for stored in self.storage.list(prefix)}
-        for name in sorted(listed.union(prefix + key_id for key_id in unknown)):
+        links = {name for name in listed if name.startswith(prefix)}
+        for name in sorted(links.union(prefix + key_id for key_id in unknown)):
             try:
                 former = Keys.of(
                     read_document(self.storage, keys, name, FormerKey, self.damaged).key
@@ -197,12 +219,10 @@ class Catalog:
 
     def refresh(self, expected: Iterable[str] = ()) -> None:
         """List the manifests again, and read the new ones."""
-        names: set[str] = set()
-        for keys in self.all_keys:
-            for folder in (keys.folder_v1, keys.folder):
-                names.update(stored.name for stored in self.storage.list(f"{folder}/manifests/"))
-            spares = self.storage.list(f"{keys.folder}/spares/")
-            names.update(stored.name.replace("/spares/", "/manifests/") for stored in spares)
+        self._update(self._list(self.all_keys), expected)
+
+    def _update(self, listed: Iterable[str], expected: Iterable[str]) -> None:
+        names = {name.replace("/spares/", "/manifests/") for name in listed}
         self._listed = names.difference(map(gate_name, self.all_keys))
         names.update(expected)
         self.backups = [backup for backup in self.backups if backup.name in names]
@@ -214,7 +234,7 @@ class Catalog:
         new = set(names).difference(
             (each.name for each in self.backups), (each.name for each in self.unreadable)
         )
-        run_all(sorted(new), self._read, min(self.threads, len(new)))
+        run_all(sorted(new), self._read, min(self.requests, len(new)))
         self.backups.sort(key=_age, reverse=True)
         self.unreadable.sort(key=lambda each: (each.generation, each.name), reverse=True)
         self._continued = {each.manifest.continues: each.manifest.series for each in self.backups}
@@ -265,7 +285,10 @@ class Catalog:
     # ------------------------------------------------------------ devices
 
     def series_of(self, backup: StoredBackup) -> bytes:
-        """The series of a backup; one of format 1 belongs to the series that continues it."""
+        """Return the id of the series, that is, of the device, to which a backup belongs.
+
+        A format 1 backup records no series, so it belongs to the series that continues it.
+        """
         if backup.is_v1:
             return self._continued.get(backup.manifest.backup_id, SERIES_V1)
         return backup.manifest.series
@@ -307,7 +330,7 @@ class Catalog:
         raise NoBackup(message)
 
     def seen(self) -> list[Seen]:
-        """What the backups say about the newest backups of other series."""
+        """Return what each backup has recorded about the newest backups of other devices."""
         return [seen for backup in self.backups for seen in backup.manifest.seen]
 
     # ------------------------------------------------------------ selecting
@@ -319,7 +342,7 @@ class Catalog:
             _explain_absence(self.storage, self.folders, self.all_keys)
 
     def _require_former_keys(self) -> None:
-        """Raise if a former key is refused, because the wanted backup may be under it."""
+        """Raise if the storage refuses to deliver an older key that the wanted backup may need."""
         for error in self.unreadable_keys:
             if isinstance(error, ObjectRefused):
                 raise error
@@ -382,7 +405,10 @@ class Catalog:
         raise NoBackup(Message(message, Remedy("list-backups")))
 
     def _check_unread(self, backup: StoredBackup, below: int, wanted: str) -> None:
-        """Raise if an unread manifest is newer than the backup, and has a number below `below`."""
+        """Raise if a manifest that cannot be read may be the wanted one.
+
+        That is the case if it is newer than `backup`, and its number is less than `below`.
+        """
         complete = backup.generation - (not backup.manifest.finished)
         for each in self.unreadable:
             if complete < each.generation < below:
@@ -431,7 +457,7 @@ class Catalog:
         raise RolledBack(self._offer(message, backup))
 
     def _offer(self, message: str, backup: StoredBackup) -> Message:
-        """Add to an error's message how to use this backup although it is not the newest."""
+        """Extend an error's message with advice on how to select this older backup instead."""
         devices = self.devices()
         device = None if len(devices) == 1 else devices[self.series_of(backup)]
         fields: dict[str, object] = {"generation": backup.generation, "device": device}
@@ -440,7 +466,10 @@ class Catalog:
 
 
 def _age(backup: StoredBackup) -> tuple[int, bool, int, int, str]:
-    """The sort key of a backup; a checkpoint shares the number of the backup that it leads to."""
+    """The key that sorts backups by age.
+
+    A checkpoint has the same number as the finished backup that follows it, and sorts before it.
+    """
     manifest = backup.manifest
     return (
         manifest.generation,

@@ -25,11 +25,15 @@ if TYPE_CHECKING:
 CHECK_LOG_PREFIX: Final = "checked-"
 MAX_FILE_BYTES: Final = 256 * 1_048_576  # the checks of four million chunks
 READ_BACK: Final = "read back"
-"""The check that a chunk decrypts. A request by name is logged with its manifest's name instead."""
+"""The name under which the log records that a chunk was read back and decrypted. A check that a
+chunk exists is recorded under the name of its manifest instead."""
 
 
 class CheckLog:
-    """The log for one key in one storage, in a locked profile; safe in several threads."""
+    """Records which chunks of one key in one storage have passed which checks.
+
+    The caller must lock the profile. Several threads may use the object.
+    """
 
     def __init__(self, profile: Path, storage_url: str, keys: Keys) -> None:
         self._path = profile / (CHECK_LOG_PREFIX + _hash(keys.key_id + os.fsencode(storage_url)))
@@ -46,7 +50,7 @@ class CheckLog:
         return {chunk for chunk in chunks if _line(check, chunk) in self._earlier}
 
     def add(self, check: str, chunk: Chunk) -> None:
-        """Note that a chunk has passed a check. A full disk must not stop the backup."""
+        """Record that a chunk has passed a check. Errors of the disk are ignored."""
         lines = [_line(check, chunk)]
         with self._lock, contextlib.suppress(OSError):
             if self._descriptor is None:

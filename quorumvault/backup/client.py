@@ -22,7 +22,7 @@ from quorumvault.backup.key.device_profile import DeviceProfile
 from quorumvault.backup.key.digits import show_digits
 from quorumvault.backup.key.history import KeyHistory
 from quorumvault.backup.key.key_store import FileKeyStore
-from quorumvault.backup.key.lazy_vault import LazyVault
+from quorumvault.backup.key.lazy_vault import AccountChanged, LazyVault
 from quorumvault.backup.key.manager import KeyManager
 from quorumvault.backup.key.profile_storage import ProfileStorage
 from quorumvault.backup.key.strength import require
@@ -32,6 +32,7 @@ from quorumvault.backup.operations.status import status
 from quorumvault.backup.options import Check, Controls, CreateOptions, RestoreOptions
 from quorumvault.backup.selector import Selector
 from quorumvault.backup.series import check_device_name
+from quorumvault.errors import OtherAccount
 from quorumvault.storage.progress import SILENT
 
 if TYPE_CHECKING:
@@ -55,8 +56,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-def _methods_need_threads(kind: type[T]) -> type[T]:
-    """Name the cause if the process runs no more threads. At its very end, a call would hang."""
+def _methods_explain_errors(kind: type[T]) -> type[T]:
+    """Wrap every method of the class, so that errors that any call can meet get clear messages.
+
+    These errors are a token for another account, and a failure to start a thread. A call during the
+    interpreter's shutdown is refused, because it would hang.
+    """
 
     def decorate(method: Callable[..., object]) -> Callable[..., object]:
         @functools.wraps(method)
@@ -67,6 +72,8 @@ def _methods_need_threads(kind: type[T]) -> type[T]:
                 raise BackupError(refused_by_host(RuntimeError("interpreter shutdown")))
             try:
                 return method(*arguments, **options)
+            except OtherAccount as error:
+                raise AccountChanged(error) from error
             except RuntimeError as error:
                 if "new thread" not in str(error):  # Python has no class for this error
                     raise
@@ -78,7 +85,7 @@ def _methods_need_threads(kind: type[T]) -> type[T]:
 
 
 @methods_hide_secrets
-@_methods_need_threads
+@_methods_explain_errors
 class Backup:
     """The backups of one device.
 
@@ -95,7 +102,7 @@ class Backup:
     raise `VaultError`.
 
     Args:
-        storage: an fsspec URL or a path; None uses the saved value.
+        storage: a storage URL or a path; None uses the saved value.
         device: the folder for this device's settings and state, called its profile. It is created
             with mode 0700. Do not back it up or copy it to another device.
         vault: a function that takes the path of a state file and returns the account's `Vault`. It
@@ -104,7 +111,7 @@ class Backup:
             methods too. Otherwise the wrapper's `status` alone decides whether a key is replaced
             or deleted, without a second data center.
         key_store: where the key is stored; default: files in `device`.
-        storage_options: JSON-compatible options for fsspec; None uses the saved ones.
+        storage_options: JSON-compatible options of the storage; None uses the saved ones.
         device_name: the name that `list` shows; defaults to the saved name, else the host name.
 
     Raises:
@@ -180,7 +187,7 @@ class Backup:
         return self._parts.vault.open().status().guesses_remaining
 
     def finish(self) -> Status:
-        """Finish an interrupted change, unless it needs the user. A deletion in the vault does.
+        """Finish an interrupted change, unless it needs the user, as a deletion in the vault does.
 
         Every call that changes something does this first. An app can also call it at startup.
         """
@@ -247,18 +254,23 @@ class Backup:
                 **self._parts.storage.settings(),
             )
 
-    def make_digits(self) -> str:
+    def make_digits(self, *, leaked: bool = False) -> str:
         """Make a key, and return its 64 digits, for the user to write down.
 
         Have the user type the digits back. Pass that input to `enable_with_digits`, or to `new_key`
         if backups already use digits. Until you do, `make_digits` returns the same digits again.
+
+        Args:
+            leaked: the digits are for `new_key(leaked=True)`. Digits from before the leak are then
+                not returned again.
 
         Raises:
             AlreadyEnabled: a password protects the key; use `switch_to_digits`.
 
         """
         with self._parts.device.locked():
-            return show_digits(self._parts.manager.make_digits(**self._parts.storage.settings()))
+            leaked, settings = _arguments.flag(leaked, "leaked"), self._parts.storage.settings()
+            return show_digits(self._parts.manager.make_digits(leaked=leaked, **settings))
 
     def enable_with_digits(self, typed: str) -> Secured:
         """Turn backups on with the digits of `make_digits`, as the user typed them back.
@@ -278,6 +290,7 @@ class Backup:
         check_strength: bool = True,
         hints: Sequence[str] = (),
         replace: bool = False,
+        new_account: bool = False,
     ) -> Secured:
         """Change the password in a single step. The key stays the same, so nothing is uploaded.
 
@@ -285,17 +298,23 @@ class Backup:
         vault holds a key that this device does not recognise, for example after a restore of the
         vault.
 
+        Set `new_account` if the user confirms that the account has a new id, after an error or
+        warning with the remedy `new-account`. The key is then stored under the token's account,
+        even if this device uses digits. The former account's record stays.
+
         Raises:
             NotEnabled: backups are off, or use digits; see `switch_to_password`.
             KeyReplaced: another device has made a new key; recover that key.
 
         """
         secret = _new_secret(password, hints, check_strength=check_strength)
+        replace = _arguments.flag(replace, "replace")
+        new_account = _arguments.flag(new_account, "new_account")
         with self._parts.device.locked():
-            if self._parts.device.load().mode == "digits":
+            if self._parts.device.load().mode == "digits" and not new_account:
                 raise NotEnabled("the key is locked by digits: switch to a password instead")
             return self._parts.manager.change_password(
-                secret, replace_record=_arguments.flag(replace, "replace")
+                secret, replace_record=replace, new_account=new_account
             )
 
     def switch_to_password(
@@ -330,14 +349,13 @@ class Backup:
             return show_digits(self._parts.manager.switch_to_digits())
 
     def confirm_digits(self, typed: str) -> Secured:
-        """Check the digits that the user typed back, and delete the key from the vault.
+        """Check the digits that the user typed back, and delete the vault's key for good.
 
         Raises:
             MistypedDigits: ask the user again.
             NotEnabled: `switch_to_digits` was not called.
             VaultError: the device now uses digits, but the password may still work. Each backup
                 warns of that until you repeat this call or call `abandon`.
-
         """
         with self._parts.device.locked():
             return self._parts.manager.confirm_digits(_arguments.text(typed, "typed"))
@@ -429,7 +447,8 @@ class Backup:
         key, and returns the current key's result.
 
         If a password protects the key, the call ends by asking whether the vault still has the key
-        (`Made.lock`). Asking costs no guess and takes at most 5 s.
+        (`Made.lock`). Asking costs no guess and takes at most 5 s. Show `lock.warning` to the user,
+        and treat the backup as failed if `lock.safety` is "at-risk".
 
         Args:
             paths: files and folders, at least one.
@@ -471,6 +490,7 @@ class Backup:
         leaked: bool = False,
         old_digits: str | None = None,
         no_other_storage: bool = False,
+        replace: bool = False,
         check_strength: bool = True,
         hints: Sequence[str] = (),
         exclude: Sequence[str] = (),
@@ -497,8 +517,11 @@ class Backup:
 
         Set `leaked` if somebody may know the old key. This erases the backups of all devices under
         that key and earlier keys. Other devices then cannot back up until they have the new key.
+        An unfinished new key is used only if it was made for a leak, so with digits call
+        `make_digits(leaked=True)`.
 
-        The other arguments and errors are those of `create` and `enable_with_password`.
+        The call checks the storage and the vault before it uploads anything. The other arguments
+        and errors are those of `create` and `enable_with_password`.
 
         Raises:
             ValueError: you gave a password where digits are needed, or the reverse; or you gave
@@ -524,6 +547,7 @@ class Backup:
                 if old_digits is None
                 else _arguments.text(old_digits, "old_digits"),
                 no_other_storage=_arguments.flag(no_other_storage, "no_other_storage"),
+                replace=_arguments.flag(replace, "replace"),
             )
 
     def list(self) -> builtins.list[Summary]:
@@ -680,6 +704,8 @@ class Backup:
         *,
         delete_copies: bool,
         delete_vault_key: bool = False,
+        give_up_key: bool = False,
+        no_other_device: bool = False,
         stop: threading.Event | None = None,
     ) -> Disabled:
         """Turn backups off, and delete the key from this device.
@@ -688,18 +714,23 @@ class Backup:
         `Disabled.notices` says what stayed.
 
         Args:
-            delete_copies: also delete this device's backups. If no other device has backups,
-                everything under the key is deleted. Before that, the call checks a remote storage
-                twice, a minute apart, for other devices' backups.
-            delete_vault_key: also delete the key from the vault. No password then opens any backup
-                of this account, in any storage, so ask the user separately. A key or password that
-                another device has set stays, unless this device recognises it.
+            delete_copies: also remove this device's backups. Their data stays for other devices,
+                unless you set `no_other_device`.
+            delete_vault_key: also delete the key from the vault, finally. No password then opens
+                any backup of this account, in any storage, so ask the user separately. A key or
+                password that another device has set stays, unless this device recognises it.
+                A key that was deleted earlier is erased, whichever device has set it.
+            give_up_key: delete this device's key even if it may be the last copy. Ask the user
+                first. `delete_vault_key` implies this, but needs an answer of the vault.
+            no_other_device: the user says that no other device backs up to this storage.
+                `delete_copies` then deletes everything under the key, unless the storage shows
+                another device. The call checks a remote storage twice, a minute apart.
             stop: set this event to cancel between the two checks.
 
         Raises:
             NotEnabled: backups are already off.
-            AlreadyEnabled: the vault may no longer have this device's key, so this may be the last
-                copy. Nothing was changed. Only `delete_vault_key` gives that copy up.
+            AlreadyEnabled: the vault has not confirmed that it has this device's key, so this may
+                be the last copy. Nothing was changed.
             VaultError, StorageError, Cancelled: the call did not finish; repeat it, or call
                 `abandon`.
 
@@ -711,6 +742,8 @@ class Backup:
                 self._parts,
                 delete_copies=delete_copies,
                 delete_vault_key=delete_vault_key,
+                give_up_key=_arguments.flag(give_up_key, "give_up_key"),
+                no_other_device=_arguments.flag(no_other_device, "no_other_device"),
                 stop=stop,
             )
         for notice in disabled.notices:

@@ -3,8 +3,9 @@
 The order keeps the user's data safe, whatever fails or is killed, and whatever other devices do:
 
 1. Upload the chunks that the storage lacks or has named for removal; sync, and read them back.
-2. Note the manifest's name in the profile, store the manifest, and read it back.
-3. Confirm that no device is about to delete one of its chunks (`archiver.publish`).
+2. Record the manifest's name in the profile, and store the manifest.
+3. Confirm that no device is about to delete one of its chunks, and then read the manifest back
+   (`archiver.publish`).
 4. Only now is the backup complete, and replaces the earlier ones of this device.
 
 The next call finds and reuses the uploaded chunks, and repeats no check of one (`check_log`).
@@ -52,13 +53,12 @@ class DeviceState:
     Attributes:
         folder: the folder of the profile, locked by the caller.
         name: the name of this device; defaults to the saved name, else the host name.
-        known_generation: the newest backup that this device knows of.
+        known_generation: the number of the newest backup that this device knows of.
         last_created_s: when this device made its last backup; identifies one of format 1.
-        registration: the vault's registration that locks the key.
-        former: replaced keys to include even if the storage has no link to them.
+        registration: the vault's registration that holds the key.
+        former: replaced keys to include even if the storage holds no encrypted copy of them.
         key_is_locked: false for a new key that its owner could not recover yet. A backup under
             such a key does not replace the backups under former keys.
-
     """
 
     folder: Path
@@ -114,7 +114,7 @@ def make_backup(
             skip_refused=True,
         )
         catalog.damaged |= damage.found
-        lists = FileLists(storage, series.cache, catalog.threads, catalog.damaged)
+        lists = FileLists(storage, series.cache, catalog.requests, catalog.damaged)
         history = read_history(
             catalog, lists, series, damage, device=device.name, last_created_s=device.last_created_s
         )

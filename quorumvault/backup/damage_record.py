@@ -28,7 +28,7 @@ RECHECK_BYTES: Final = 64 * 1_048_576
 
 
 class DamageRecord(msgspec.Struct):
-    """The damage that this device has found."""
+    """What this device remembers about damaged or refused objects in the storage."""
 
     found: set[str] = set()  # the names of damaged objects that were not replaced yet
     avoided: set[str] = set()  # the names of damaged chunks, which no new backup may use
@@ -37,7 +37,10 @@ class DamageRecord(msgspec.Struct):
 
 
 def load_damage(profile: Path) -> DamageRecord:
-    """The record of the profile in this folder."""
+    """Read which stored objects this device has found damaged, from its profile folder.
+
+    The result is empty if the file is missing or unreadable.
+    """
     try:
         text = _files.read_file(profile / DAMAGE_FILE, MAX_FILE_BYTES)
         return msgspec.json.decode(text or b"{}", type=DamageRecord)
@@ -47,7 +50,10 @@ def load_damage(profile: Path) -> DamageRecord:
 
 @contextlib.contextmanager
 def recording_damage(profile: Path) -> Iterator[DamageRecord]:
-    """Yield the record of a locked profile, and save its changes, also after an error."""
+    """Yield the device's record of damaged objects, and save any changes to it afterwards.
+
+    They are saved even after an error. The caller must lock the profile.
+    """
     record = load_damage(profile)
     try:
         yield record
@@ -58,9 +64,10 @@ def recording_damage(profile: Path) -> Iterator[DamageRecord]:
 
 
 def forget_mended(catalog: Catalog, lists: FileLists) -> None:
-    """Read the objects again that count as damaged, up to the first one that still is.
+    """Read the objects that are recorded as damaged again, and forget those that are now intact.
 
-    A folder that is being synchronised lacks objects for a while.
+    An object can be missing only for a while, as in a folder that is being synchronised. The check
+    stops at the first chunk that is still damaged.
     """
     storage, damaged, left = catalog.storage, catalog.damaged, RECHECK_BYTES
     with contextlib.suppress(Damaged, StorageError):

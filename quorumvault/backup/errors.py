@@ -109,7 +109,7 @@ class KeyReplaced(KeyUnknown):
 
 
 class NoVerifier(BackupError):
-    """This device can't test the password by itself: recover with the password once."""
+    """This device has no saved hash to test the password: recover with the password once."""
 
 
 class NotEnabled(BackupError):

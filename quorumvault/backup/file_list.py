@@ -31,7 +31,7 @@ from quorumvault.storage.errors import ObjectRefused, raise_damaged
 from quorumvault.storage.progress import SILENT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Container, Iterable, Iterator
 
     from quorumvault.backup.catalog import Catalog, StoredBackup
     from quorumvault.backup.format.entries import Chunk, Entry
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 
 class FileLists:
-    """The lists of files of all backups in a storage; `folder` is the cache.
+    """Reads the list of files of any backup in a storage, and caches its pages in `folder`.
 
     Attributes:
         lost: the pages that a partial download lacked, each with its error.
@@ -51,7 +51,6 @@ class FileLists:
         ObjectRefused: the storage refuses a page.
         NoSpace: the cache can't be written.
         StorageError: the provider refused or failed.
-
     """
 
     def __init__(
@@ -66,7 +65,11 @@ class FileLists:
         self._copied: set[str] = set()  # names of the format 1 manifests in the cache
 
     def entries(self, backup: StoredBackup, gaps: set[Gap] | None = None) -> Iterator[Entry]:
-        """Yield the entries by path; `gaps` receives the pages that a partial download lacked."""
+        """Yield the backup's files, folders and symlinks, sorted by path.
+
+        If `gaps` is given, pages that could not be downloaded are skipped, and the ranges of paths
+        that they listed are added to it.
+        """
         manifest = backup.manifest
         if backup.is_v1:
             with self._copy_v1(backup).open("rb") as file:
@@ -84,8 +87,22 @@ class FileLists:
         except ValueError as error:
             raise_damaged(backup.name, str(error))
 
+    def entries_in(self, backup: StoredBackup, pages: Container[Chunk]) -> Iterator[Entry]:
+        """Yield the entries of some pages, which are checked as if the other pages were lost."""
+        keys = backup.keys
+        bodies = (
+            self.body(keys, each) if each in pages else None for each in backup.manifest.pages
+        )
+        try:
+            yield from read_intact_pages(bodies, set())
+        except ValueError as error:
+            raise_damaged(backup.name, str(error))
+
     def placed_files(self, backup: StoredBackup | None) -> Iterator[PlacedFile]:
-        """Yield the files that may be in packs, by path, up to the first malformed page."""
+        """Yield each file that lies in a single chunk, with that chunk and its offset there.
+
+        The files are sorted by path. The iteration ends at the first malformed page.
+        """
         if backup is None:
             return
         with contextlib.suppress(ValueError):
@@ -93,9 +110,18 @@ class FileLists:
                 yield from placed_files(self.body(backup.keys, page))
 
     def download(
-        self, backup: StoredBackup, progress: Progress = SILENT, *, partial: bool = False
+        self,
+        backup: StoredBackup,
+        progress: Progress = SILENT,
+        *,
+        partial: bool = False,
+        only: Container[Chunk] | None = None,
     ) -> None:
-        """Get all pages in several threads, as phase "read"; if `partial`, all that are intact."""
+        """Download the backup's pages, or those in `only`, into the cache.
+
+        Progress is reported as the phase "read". With `partial`, a damaged or refused page is
+        recorded in `lost` instead of raising an error.
+        """
 
         def read(page: Chunk) -> None:
             try:
@@ -109,9 +135,26 @@ class FileLists:
             progress.advance(chunk_object_bytes(page.length))
 
         pages = [page for page in backup.manifest.pages if page not in self._chunks]
+        pages = [page for page in pages if only is None or page in only]
         progress.phase("read", sum(chunk_object_bytes(page.length) for page in pages))
         if pages:
             run_all(pages, read, min(self._threads, len(pages)))
+
+    def download_many(self, backups: Iterable[StoredBackup]) -> None:
+        """Get the pages of several backups at once. `download` reports the pages that fail."""
+        wanted = {
+            page.id: (backup.keys, page)
+            for backup in backups
+            for page in backup.manifest.pages
+            if page not in self._chunks
+        }
+
+        def read(job: tuple[Keys, Chunk]) -> None:
+            keys, page = job
+            with contextlib.suppress(ValueError, Damaged, ObjectRefused):
+                self._chunks[page] = page_chunks(self.body(keys, page))
+
+        run_all(wanted.values(), read, min(self._threads, len(wanted)))
 
     def is_readable(self, backup: StoredBackup) -> bool:
         """Whether all pages of the backup are in the cache or in the storage; downloads them."""
@@ -131,7 +174,10 @@ class FileLists:
         return pages.union(*reserved, *(self._chunks[page] for page in pages))
 
     def body(self, keys: Keys, page: Chunk) -> bytes:
-        """The body of a page; raises ValueError if the chunk is not a page."""
+        """Return a page's encoded entries, from the cache or else from the storage.
+
+        It raises ValueError if the chunk is not a page.
+        """
         try:
             content = open_chunk(keys, page, (self._folder / page.id.hex()).read_bytes())
         except (OSError, Damaged, FutureVersion):
@@ -192,4 +238,4 @@ def temporary_lists(catalog: Catalog) -> Iterator[FileLists]:
     except OSError as error:
         raise _no_space("the temporary folder (TMPDIR)", error) from error
     with folder as name:
-        yield FileLists(catalog.storage, Path(name), catalog.threads, catalog.damaged)
+        yield FileLists(catalog.storage, Path(name), catalog.requests, catalog.damaged)

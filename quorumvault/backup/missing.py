@@ -1,4 +1,4 @@
-"""Tells backups that the storage has stopped showing from backups that were removed on purpose.
+"""Distinguishes backups that have vanished from the storage from those removed on purpose.
 
 Each manifest names the newest backup of every other series (`seen`). While one of those is missing,
 nobody knows which chunks it needs. So whoever removes a series leaves an empty object as a note. It
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from quorumvault.backup.errors import RolledBack
 from quorumvault.backup.paths import comparable_device, path_text
-from quorumvault.backup.stored import parse_manifest_name
+from quorumvault.backup.stored import list_names, parse_manifest_name
 from quorumvault.storage.messages import Message, Remedy
 
 if TYPE_CHECKING:
@@ -21,15 +21,17 @@ if TYPE_CHECKING:
 
 
 def missing_backups(catalog: Catalog) -> dict[str, Seen]:
-    """The newest backups that were seen and are neither there nor forgotten, by device name."""
+    """Return the backups that have vanished from the storage, by the name of their device.
+
+    Such a backup is named in another device's manifest as the newest of its series, but is neither
+    stored nor marked as removed on purpose.
+    """
     seen = {each.series: each for each in sorted(catalog.seen(), key=lambda each: each.generation)}
     for backup in catalog.backups:
         if (each := seen.get(backup.manifest.series)) and each.generation <= backup.generation:
             del seen[each.series]
     folders = [f"{keys.folder}/forgotten/" for keys in catalog.all_keys if seen]
-    notes = [
-        each.name[len(folder) :] for folder in folders for each in catalog.storage.list(folder)
-    ]
+    notes = [name.partition("/forgotten/")[2] for name in list_names(catalog.storage, folders)]
     devices = catalog.devices()
     missing: dict[str, Seen] = {}
     for series, each in seen.items():
@@ -43,9 +45,10 @@ def missing_backups(catalog: Catalog) -> dict[str, Seen]:
 
 
 def require_all_backups(catalog: Catalog, own: Series) -> None:
-    """Raise RolledBack if a backup is missing, unless this device has withdrawn it.
+    """Raise RolledBack if a backup has vanished, unless this device itself took it back.
 
-    A full storage may have had no room for the note about such a backup.
+    A device that takes a backup back normally stores a note that says so, but a full storage may
+    have had no room for it.
     """
     withdrawn = {parsed[0] for parsed in map(parse_manifest_name, own.unconfirmed) if parsed}
     for name, each in missing_backups(catalog).items():
@@ -61,7 +64,10 @@ def require_all_backups(catalog: Catalog, own: Series) -> None:
 
 
 def note_forgotten(catalog: Catalog, series: bytes) -> None:
-    """Note that the backups of a series so far are removed on purpose; call it before deleting."""
+    """Store a note that the existing backups of a series are being removed on purpose.
+
+    Call this before deleting them.
+    """
     generations = [each.generation for each in catalog.of_series(series)]
     generations += (each.generation for each in catalog.seen() if each.series == series)
     note = _note(series, max(generations, default=0))

@@ -13,6 +13,8 @@ import re
 import unicodedata
 from typing import TYPE_CHECKING, Final
 
+from quorumvault_engines.text import CONTROLS
+
 if TYPE_CHECKING:
     from quorumvault.backup.format.entries import EntryPath
 
@@ -20,23 +22,30 @@ _ESCAPE: Final = re.compile(rb"\\(?:\\|x([0-9a-fA-F]{2}))")
 
 
 def path_text(path: EntryPath) -> str:
-    """The path as printable text; `parse_path_text` reverses it."""
+    """The path as text that is safe for a terminal; `parse_path_text` reverses it."""
     return "/".join(_escape_name(name) for name in path)
 
 
 def _escape_name(name: bytes) -> str:
-    text = name.decode("utf-8", "surrogateescape")
-    if text.isprintable() and "\\" not in text:
+    return CONTROLS.sub(_escape, name.decode("utf-8", "surrogateescape").replace("\\", "\\\\"))
+
+
+def _escape(control: re.Match[str]) -> str:
+    return "".join(f"\\x{byte:02x}" for byte in control[0].encode("utf-8", "surrogateescape"))
+
+
+def _unescape(text: bytes) -> bytes:
+    return _ESCAPE.sub(
+        lambda match: b"\\" if match[1] is None else bytes.fromhex(match[1].decode()), text
+    )
+
+
+def real_path(text: str) -> str:
+    """The result of `path_text` without its escapes; a path that is not UTF-8 keeps them."""
+    try:
+        return _unescape(text.encode()).decode()
+    except UnicodeDecodeError:
         return text
-    return "".join(map(_escape, text))
-
-
-def _escape(character: str) -> str:
-    if character == "\\":
-        return "\\\\"
-    if character.isprintable():
-        return character
-    return "".join(f"\\x{byte:02x}" for byte in character.encode("utf-8", "surrogateescape"))
 
 
 def parse_path_text(text: str) -> tuple[EntryPath, ...]:
@@ -45,10 +54,7 @@ def parse_path_text(text: str) -> tuple[EntryPath, ...]:
     For example, `a\x41` can mean the file `aA` or a file whose name contains the backslash.
     """
     literal = os.fsencode(text)
-    unescaped = _ESCAPE.sub(
-        lambda match: b"\\" if match[1] is None else bytes.fromhex(match[1].decode()), literal
-    )
-    both = (_split(unescaped), _split(literal))
+    both = (_split(_unescape(literal)), _split(literal))
     return both[:1] if both[0] == both[1] else both
 
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class _Name(str):
-    """A name without wildcards, which needs no regular expression."""
+    """A component of a pattern that has no wildcards, and so needs no regular expression."""
 
     __slots__ = ()
     match = str.__eq__
@@ -44,7 +44,10 @@ _ESCAPED: Final = re.compile(r"\\([^\w\\])")
 
 
 class Pattern:
-    """One reading of the pattern that the user gave as `text`; raises SourceRefused if empty."""
+    """A parsed glob pattern. `text` is what the user gave, and `reading` one way to read it.
+
+    An empty pattern raises SourceRefused.
+    """
 
     def __init__(self, text: str, reading: str) -> None:
         self.text = text
@@ -62,14 +65,13 @@ class Pattern:
 
 
 class Patterns:
-    """The patterns of one option.
+    """Matches paths against the glob patterns of one option, such as `exclude`.
 
     Attributes:
         unmatched: the patterns that have matched nothing so far.
 
     Raises:
         SourceRefused: a pattern is empty.
-
     """
 
     def __init__(self, patterns: Sequence[str] = ()) -> None:
@@ -114,7 +116,7 @@ class Patterns:
         yield Pattern(text, reading)
 
     def _parents(self, _path: tuple[bytes, ...], parent: bytes) -> set[bytes]:
-        """The spellings of the folder that contains the source of a path."""
+        """Return the full paths by which a pattern may name the parent folder of a source."""
         return {parent}
 
     def _matches_path(self, pattern: Pattern, path: tuple[bytes, ...], parent: bytes) -> bool:
@@ -123,7 +125,7 @@ class Patterns:
 
 
 def quoted(pattern: str) -> str:
-    """A pattern for a message."""
+    """Quote a pattern for a message, and shorten it if it is long."""
     if len(pattern) <= MAX_QUOTED:
         return repr(pattern)
     return f"{pattern[:MAX_QUOTED]!r}… ({len(pattern):,} characters)"
@@ -149,7 +151,10 @@ def _translate(name: str, *, escapes: bool) -> str:
 
 
 def matches_all(segments: tuple[_Segment, ...], names: Iterable[bytes]) -> bool:
-    """Whether the segments match all names: one name each, any number for ``**``."""
+    """Whether a pattern's segments match the whole path whose components are `names`.
+
+    Each segment matches one component, except ``**``, which matches any number.
+    """
     matched = [True]  # [i]: the first i segments match all names so far
     for segment in segments:
         matched.append(matched[-1] and segment is ANY_FOLDERS)

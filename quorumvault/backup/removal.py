@@ -3,7 +3,7 @@
 An unused chunk is first named in a removal list, and new backups stop using it. A backup whose
 writer has not seen the list yet may still use it, but that backup shows in every listing after
 `WAIT_S`. So the chunk is deleted after that time, unless a backup uses it. Chunk names are never
-reused, so a late delete is harmless. docs/protocol/backup-format.md has the full argument.
+reused, so a delayed deletion is harmless. docs/protocol/backup-format.md has the full argument.
 
 `removal_plan` decides what is deleted. This file finds the facts in a safe order, and deletes.
 """
@@ -44,19 +44,24 @@ _NAME: Final = re.compile(r"[^/]+/removals/[0-9a-f]{32}")
 
 
 def read_removals(storage: Storage, keys: Keys) -> dict[str, set[ChunkName] | None]:
-    """The chunks in each removal list of a key: none if it is damaged, and None if refused."""
-    lists: dict[str, set[ChunkName] | None] = {}
-    for name in sorted(stored.name for stored in storage.list(f"{keys.folder}/removals/")):
+    """Return the chunks in each removal list of a key, by the list's name.
+
+    A damaged list maps to an empty set, and a list that the storage refuses maps to None.
+    """
+
+    def read(name: str) -> dict[str, set[ChunkName] | None]:
         try:
-            if _NAME.fullmatch(name):
-                lists[name] = set(read_document(storage, keys, name, RemovalList).chunks)
+            return {name: set(read_document(storage, keys, name, RemovalList).chunks)}
         except NotThere:
-            continue
+            return {}
         except Damaged:
-            lists[name] = set()
+            return {name: set()}
         except ObjectRefused:
-            lists[name] = None
-    return lists
+            return {name: None}
+
+    names = sorted(stored.name for stored in storage.list(f"{keys.folder}/removals/"))
+    found = storage.map(read, filter(_NAME.fullmatch, names))
+    return {name: chunks for each in found for name, chunks in each.items()}
 
 
 def named_for_removal(storage: Storage, keys: Keys) -> set[ChunkName]:
@@ -78,7 +83,9 @@ def remove_unused(
     *,
     now: bool = False,
 ) -> int:
-    """Execute the removal lists that are due, and put unused chunks of `stored` on a new list.
+    """Delete the chunks whose announced removal is due, and announce further unused chunks.
+
+    The further chunks are taken from `stored`, and go on a new removal list.
 
     With `now`, every list counts as due.
 
@@ -89,7 +96,6 @@ def remove_unused(
         Damaged, FutureVersion, ObjectRefused, RolledBack: it is unknown what one of the backups
             needs; nothing was deleted.
         StorageError: the provider failed; the next call continues.
-
     """
     storage = catalog.storage
     found = read_removals(storage, keys).items()
@@ -128,7 +134,10 @@ def _due_lists(
 def remove_now(
     catalog: Catalog, lists: FileLists, series: Series, keys: Keys, stored: AbstractSet[ChunkName]
 ) -> int:
-    """As `remove_unused`, but without the wait, which only a storage whose listings lag needs."""
+    """Delete unused chunks at once, without the usual wait after announcing their removal.
+
+    The wait is needed only for a storage whose listings may be out of date.
+    """
     storage, left = catalog.storage, set(stored)
     while True:
         listed = named_for_removal(storage, keys)
@@ -171,6 +180,7 @@ def used_chunks(catalog: Catalog, lists: FileLists, series: Series, keys: Keys) 
             raise each.error
     require_all_backups(catalog, series)
     backups = [backup for backup in catalog.backups if backup.keys == keys]
+    lists.download_many(backups)
     for backup in backups.copy():
         try:
             lists.download(backup)

@@ -1,4 +1,4 @@
-"""Decides which chunks a removal deletes, and which it announces. There is no I/O here.
+"""Decides which unused chunks to delete now, and which to mark for removal. It does no I/O.
 
 The invariant: a chunk is deleted only if a removal list that is due names it, and no backup uses
 it. A list is deleted only together with the last of its chunks. Until then it keeps new backups
@@ -54,7 +54,7 @@ class RemovalPlan:
 
 
 def plan_removal(facts: RemovalFacts) -> RemovalPlan:
-    """Decide what each due list deletes, and which chunks begin their wait."""
+    """Decide which announced chunks to delete now, and which unused chunks to announce."""
     announced = {chunk for chunks in facts.lists.values() for chunk in chunks}
     return RemovalPlan(
         deletions=[_deletion(name, facts) for name in facts.due],

@@ -44,6 +44,7 @@ from quorumvault.backup.restorer.leftovers import (
 )
 from quorumvault.backup.restorer.notices import Differences, backup_notices, refusal_notices
 from quorumvault.backup.restorer.older import OlderBackups
+from quorumvault.backup.restorer.page_search import find_pages
 from quorumvault.backup.restorer.preflight import Preflight
 from quorumvault.backup.restorer.safe_moves import (
     open_target,
@@ -57,6 +58,7 @@ from quorumvault.backup.restorer.tickets import Ticket, Totals
 from quorumvault.backup.restorer.tree import Tree
 from quorumvault.backup.results import Lost, Notice
 from quorumvault.backup.selector import Selector
+from quorumvault.storage.errors import ObjectRefused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -64,7 +66,7 @@ if TYPE_CHECKING:
 
     from quorumvault.backup.catalog import Catalog, Known, StoredBackup
     from quorumvault.backup.file_list import FileLists
-    from quorumvault.backup.format.entries import Entry
+    from quorumvault.backup.format.entries import Chunk, Entry
     from quorumvault.backup.format.keys import Keys
     from quorumvault.storage.client import Storage
 
@@ -149,7 +151,7 @@ def restore(
 def add_older(
     storage: Storage, keys: Keys, restored: Restored, known: Known, controls: Controls
 ) -> Restored:
-    """Restore the older versions of the lost files, one backup after another."""
+    """Restore the files that a partial restore lacked from the older backups that have them."""
     older = {each.path: each.older for each in restored.lost}
     files, size = restored.files, restored.bytes
     for generation in sorted({each for each in older.values() if each}, reverse=True):
@@ -183,7 +185,7 @@ def _discard_incomplete(
     losses: Losses,
     left_out: LeftOut,
 ) -> list[Entry]:
-    """Remove the entries that are not whole from the tree; returns all that it lacks now."""
+    """Remove incomplete files from the staging folder, and return all entries that it lacks."""
     if not (losses.chunks or losses.gaps or left_out.paths):
         return []
     losses.add_files(compress(entries(), plan.wanted))
@@ -237,7 +239,7 @@ class _Run:
         return None
 
     def restore(self, catalog: Catalog, selected: StoredBackup, created: int) -> Restored:
-        """Download everything into a staging folder, then move it to the target."""
+        """Download everything into a hidden staging folder, then move it to the target."""
         request, selection = self.options.selector, self.selection
         backup = interrupted_backup(self.folder, catalog, selected, request, selection) or selected
         ticket = Ticket.of(backup, selection)
@@ -268,7 +270,10 @@ class _Run:
 
     @contextlib.contextmanager
     def _cleaning_up(self, staging: Staging) -> Iterator[None]:
-        """Close the folder at the end; after an error it stays only if the call can resume."""
+        """Close the hidden staging folder at the end of the `with` block.
+
+        After an error, the folder is removed unless a repeated call can resume from it.
+        """
         try:
             yield
         except BaseException as error:
@@ -284,16 +289,37 @@ class _Run:
         finally:
             staging.close()
 
+    def _download_few_pages(
+        self, catalog: Catalog, lists: FileLists, backup: StoredBackup
+    ) -> set[Chunk] | None:
+        """Download and return only the pages that list the selected files; None if all are needed.
+
+        All pages are needed if one is lost, to report the affected files, and if a path is not
+        found, to suggest similar paths.
+        """
+        spans = self.selection.spans()
+        if spans is None or len(backup.manifest.pages) <= catalog.requests:
+            return None
+        try:
+            pages = find_pages(lists, backup, spans, catalog.requests)
+            lists.download(backup, self.controls.progress, only=pages)
+            return pages if self.selection.is_among(lists.entries_in(backup, pages)) else None
+        except (Damaged, ObjectRefused):
+            return None
+
     def _fetch(
         self, catalog: Catalog, lists: FileLists, backup: StoredBackup, staging: Staging
     ) -> Totals:
         options, selection, losses = self.options, self.selection, Losses()
+        few = self._download_few_pages(catalog, lists, backup)
+        if not few:
+            lists.download(backup, self.controls.progress, partial=options.partial)
 
         def entries(renamed: Differences | None = None) -> Iterable[Entry]:
-            selected = selection.select(lists.entries(backup, losses.gaps))
+            listed = lists.entries_in(backup, few) if few else lists.entries(backup, losses.gaps)
+            selected = selection.select(listed)
             return rename_stagings(selected, renamed) if backup.is_v1 else selected
 
-        lists.download(backup, self.controls.progress, partial=options.partial)
         losses.chunks |= lists.lost
         differences = Differences()
         staging.check_disk()

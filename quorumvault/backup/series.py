@@ -1,8 +1,9 @@
 """What a device remembers of its own series of backups: `series.json` in its profile.
 
-A device removes only the manifests recorded here. It measures their age on its own clock, which
-advances with the system clock, but by at most two days per step and never backwards. So a wrong
-date makes a backup expire at most two days early.
+A backup is *confirmed*, and so complete, once the device has checked that no other device will
+delete its chunks. A device removes only the manifests recorded here. It measures their age on its
+own clock, which advances with the system clock, but by at most two days per step and never
+backwards. So a wrong date makes a backup expire at most two days early.
 """
 
 from __future__ import annotations
@@ -94,7 +95,7 @@ def check_device_name(name: str) -> str:
 
 
 def erase_series(profile: Path) -> None:
-    """Forget the series; the next backup starts a new one."""
+    """Delete this device's record of its backups, and its caches; it then starts a new series."""
     shutil.rmtree(profile / "cache", ignore_errors=True)
     try:
         for path in (profile / DAMAGE_FILE, *profile.glob(f"{CHECK_LOG_PREFIX}*")):
@@ -105,7 +106,9 @@ def erase_series(profile: Path) -> None:
 
 
 class Series:
-    """The series of the profile in this folder; lock the profile before changing it.
+    """A device's record of its own backups, kept in the folder `profile`.
+
+    Lock the profile before you change the record.
 
     Raises:
         DeviceStateError: the file is damaged or from a newer version, or the disk refused.
@@ -148,7 +151,7 @@ class Series:
             raise DeviceStateError(f"cannot write {self._path}: {error.strerror}") from error
 
     def now_s(self) -> float:
-        """Advance the clock of the series, and read it."""
+        """Advance and return the device's own clock for expiry, which resists wrong dates."""
         state, system_s = self.state, time.time()
         if state.system_clock_s is not None:
             step_s = min(system_s - state.system_clock_s, MAX_STEP_S) - state.set_back_s
@@ -161,12 +164,16 @@ class Series:
 
     @property
     def expected(self) -> list[str]:
-        """The newest confirmed manifests, for `Catalog`."""
+        """The names of this device's newest complete backups, to ask for even if not listed."""
         return [name for name, own in self.state.backups.items() if own.confirmed][-ASKED_BY_NAME:]
 
     @property
     def unconfirmed(self) -> list[str]:
-        """Checkpoints, and withdrawn manifests or those of failed runs; perhaps not stored."""
+        """The names of this device's manifests that do not count as complete backups.
+
+        They belong to checkpoints, to backups that were taken back and to failed runs. The storage
+        may not have them.
+        """
         return [name for name, own in self.state.backups.items() if not own.confirmed]
 
     @property
@@ -180,12 +187,15 @@ class Series:
         return [backup for backup in catalog.backups if backup.name in self.state.backups]
 
     def last_stored(self, catalog: Catalog) -> StoredBackup | None:
-        """The newest confirmed backup that is in the storage."""
+        """Return this device's newest complete backup that is in the storage."""
         own = self.own(catalog)
         return next((each for each in own if self.state.backups[each.name].confirmed), None)
 
     def last_made(self, catalog: Catalog) -> StoredBackup | None:
-        """The last confirmed backup, from the profile's copy; the storage may not have it."""
+        """Return this device's last complete backup, from the profile's copy of its manifest.
+
+        The storage may not have that backup.
+        """
         if self.state.last is not None and (keys := catalog.keys_of(self.state.last[0])):
             name, obj = self.state.last
             with contextlib.suppress(Damaged):
@@ -193,7 +203,7 @@ class Series:
         return None
 
     def adopt_v1(self, catalog: Catalog, created_s: int | None) -> None:
-        """Take over the backup in format 1 that this device made at that time."""
+        """Add to this series the format 1 backup that this device made at `created_s`."""
         if self.state.completed:
             return
         for backup in catalog.backups:
@@ -225,7 +235,7 @@ class Series:
             return 0
 
     def fork(self) -> None:
-        """Start a new series, and leave the backups so far to the other profile."""
+        """Start a new series, and leave the existing backups to the original profile."""
         state = self.state
         state.id, state.device, state.continues, state.backups = os.urandom(16), "", b"", {}
         if state.wanted_device == state.host:
@@ -245,7 +255,7 @@ class Series:
         state.wanted_device = wanted
 
     def announce(self, name: str) -> None:
-        """Note a manifest before it is stored."""
+        """Record a manifest's name in the profile, before the manifest is stored."""
         self.state.backups[name] = _OwnBackup()
         self.save()
 
@@ -268,7 +278,10 @@ class Series:
         self.save()
 
     def withdraw(self, names: Collection[str]) -> None:
-        """Stop expecting these manifests. Their numbers stay known, so that none is used again."""
+        """Take these backups back, so that the storage is no longer expected to have them.
+
+        Their numbers stay known, so that none is used again.
+        """
         for name in names:
             self.state.backups[name].confirmed = False
         if self.state.last is not None and self.state.last[0] in names:

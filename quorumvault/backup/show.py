@@ -110,6 +110,7 @@ def summaries(storage: Storage, keys: Keys, known: Known) -> list[Summary]:
         found.append(replace(summary, refused=each.is_refused))
     devices = catalog.devices()
     with temporary_lists(catalog) as lists:
+        lists.download_many(catalog.backups)
         for backup in catalog.backups:
             series = catalog.series_of(backup)
             found.append(_summary(lists, backup, devices[series], own=series == known.series))

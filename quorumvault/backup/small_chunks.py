@@ -30,7 +30,11 @@ def is_small(length: int) -> bool:
 def chunk_pool(
     catalog: Catalog, work: Callable[[Job], None]
 ) -> Iterator[Callable[[Chunk, Job], None]]:
-    """As `ThreadPool`; yields a function that queues the job for a chunk."""
+    """Run `work` in thread pools, with more threads for small chunks than for large ones.
+
+    Yields a function that queues a chunk and its argument for `work`. The first error cancels the
+    queued work, and is raised.
+    """
     failures: list[BaseException] = []
 
     def run(job: Job) -> None:
@@ -47,7 +51,7 @@ def chunk_pool(
         def put(chunk: Chunk, job: Job) -> None:
             if failures:
                 raise failures[0]
-            size = catalog.requests if is_small(chunk.length) else catalog.threads
+            size = catalog.requests if is_small(chunk.length) else catalog.transfers
             if size not in pools:
                 pools[size] = stack.enter_context(ThreadPool(size, run))
             pools[size].put(job)

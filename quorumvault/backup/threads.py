@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from quorumvault.storage.client import Storage
 
+MAX_THREADS: Final = 8
+"""The most chunks of 4 MiB that are in transfer by default, each with its own buffers."""
 _MAX_QUEUED: Final = 2
 Job = TypeVar("Job")
 
@@ -32,7 +34,7 @@ def default_threads(storage: Storage) -> int:
     threads would only use more memory.
     """
     extra = 0 if storage.folder is not None else 2
-    return max(2, min(8, usable_cores() + extra))
+    return max(2, min(MAX_THREADS, usable_cores() + extra))
 
 
 def check_stop(stop: threading.Event) -> None:
@@ -49,22 +51,21 @@ class ThreadBuffer(threading.local):
 
 
 def run_all(jobs: Iterable[Job], work: Callable[[Job], None], size: int) -> None:
-    """Run all jobs in a pool; raises the first error that occurs."""
+    """Call `work` for each item of `jobs` in a pool of threads; raises the first error."""
     with ThreadPool(size, work) as pool:
         for job in jobs:
             pool.put(job)
 
 
 class ThreadPool(Generic[Job]):
-    """Runs jobs in any order; a context manager that waits for the last one.
+    """Runs queued tasks (*jobs*) in threads, in any order; leaving `with` waits for them all.
 
     An error, also one raised in the `with` block, drops the queued jobs. No job is still running
     after the block, even after Ctrl-C, so the caller may then close the resources that the jobs
     use.
 
     Raises:
-        BaseException: the first error of a job, from `put` or at the end of the block.
-
+        BaseException: the first error of a job, from `put` or at the end of the `with` block.
     """
 
     def __init__(self, size: int, work: Callable[[Job], None]) -> None:

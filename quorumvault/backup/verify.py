@@ -7,7 +7,6 @@ An object that the storage refuses is reported too, but not as damaged.
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -22,6 +21,7 @@ from quorumvault.backup.restorer.damage import Losses, check_not_replaced
 from quorumvault.backup.small_chunks import for_each_chunk, is_small
 from quorumvault.backup.stored import (
     damaged_copies,
+    list_in_both_formats,
     parse_chunk_name,
     read_any_copy,
     read_chunk,
@@ -47,7 +47,7 @@ MAX_NAMED: Final = 1_000  # the most damaged objects or files that an error list
 
 @dataclass(frozen=True, slots=True)
 class Verified:
-    """An undamaged backup.
+    """The result of verifying a backup in which no damage was found.
 
     Attributes:
         generation: the number of the backup.
@@ -57,7 +57,6 @@ class Verified:
         strangers: number of objects under this key that no backup needs. They are harmless, and
             later backups delete the unused chunks.
         device: the name of the device that made it.
-
     """
 
     generation: int
@@ -161,7 +160,7 @@ def _failure(
     refused: dict[str, ObjectRefused],
     losses: Losses,
 ) -> Damaged | ObjectRefused:
-    """Sum up the damaged objects in `errors` and the `refused` ones, with the affected files."""
+    """Return one error that sums up the damaged and refused objects, and the affected files."""
     named = tuple(map(path_text, sorted(losses.files)[:MAX_NAMED]))
     cost = f"needed for {losses}" if losses else "but other copies keep all files restorable"
     if not errors:
@@ -186,13 +185,10 @@ def _object_bytes(chunks: Iterable[Chunk]) -> int:
 
 
 def _count_strangers(catalog: Catalog, lists: FileLists, keys: Keys) -> int:
-    """Count the objects in the key's folders that no backup needs, and forget their damage."""
-    readable = []
-    for backup in catalog.backups:
-        if backup.keys == keys:
-            with contextlib.suppress(Damaged, ObjectRefused):
-                lists.download(backup)
-                readable.append(backup)
+    """Count the objects in the key's folders that no backup needs, and ignore damage to them."""
+    backups = [each for each in catalog.backups if each.keys == keys]
+    lists.download_many(backups)
+    readable = [*filter(lists.is_readable, backups)]
     chunks = {(chunk.id, chunk.copy) for chunk in lists.chunks(*readable)}
     if readable == catalog.backups and not catalog.unreadable:
         unneeded = set(map(parse_chunk_name, catalog.damaged)) - chunks - {None}
@@ -202,6 +198,5 @@ def _count_strangers(catalog: Catalog, lists: FileLists, keys: Keys) -> int:
         parse_chunk_name(stored.name) not in chunks
         and stored.name not in documents
         and stored.name.split("/")[1] not in {"removals", "former", "spares", "forgotten"}
-        for folder in (keys.folder_v1, keys.folder)
-        for stored in catalog.storage.list_readable(f"{folder}/")
+        for stored in list_in_both_formats(catalog.storage, keys, "")
     )

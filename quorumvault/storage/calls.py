@@ -1,23 +1,26 @@
-"""Makes the requests to a provider: each fails if no bytes move, and is retried if that may help.
+"""Makes the requests to a provider, and retries a failed one if that may help.
 
 A failed connection or server is tried again a few times. A rate limit or a lock lasts longer, so
-the request waits until it ends.
+the request waits until it ends. A server at its limit on connections answers 503 or hangs up, so
+such a request is also repeated for as long as the requests beside it succeed.
 """
 
 from __future__ import annotations
 
+import os
 import random
+import sys
 import time
+from concurrent.futures import Future, as_completed
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from quorumvault.storage.errors import StorageError, TooShortError
-from quorumvault.storage.failures import Failure, classify, provider_error
+from quorumvault.storage.failures import Failure, classify, detach, provider_error
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
-    from quorumvault.storage.traffic import Traffic
     from quorumvault.storage.urls import StorageUrl
 
 T = TypeVar("T")
@@ -51,29 +54,26 @@ class Calls:
 
     Args:
         location: the storage's URL.
-        policy: time limits and retries.
+        policy: the retries. The caller applies its time limits.
         atomic: a write may be repeated while the first one is still running. If false, a write that
             timed out is not retried.
-        traffic: watches the package's sockets; None if these have time limits of their own.
 
     """
 
-    def __init__(
-        self, location: StorageUrl, policy: RetryPolicy, traffic: Traffic | None, *, atomic: bool
-    ) -> None:
+    def __init__(self, location: StorageUrl, policy: RetryPolicy, *, atomic: bool) -> None:
         self._location = location
         self._policy = policy
-        self._traffic = traffic
         self._atomic = atomic
+        self._running: dict[Future[bool], int] = {}
+        """For each running attempt, whether it will succeed, and the id of its process."""
 
-    def make(self, action: str, name: str, call: Callable[[], T], size: int = 0) -> T:
+    def make(self, action: str, name: str, call: Callable[[], T]) -> T:
         """Make a request, and repeat it after a temporary error.
 
         Args:
             action: a verb, for the error; "write" if the request stores an object.
             name: the object's name, for the error; "" for the storage itself.
             call: the request; it may raise the exceptions of any package.
-            size: bytes to transfer.
 
         Raises:
             StorageError: the last attempt failed.
@@ -83,24 +83,39 @@ class Calls:
         patient_until = time.monotonic() + policy.patience_s
         pause_s = policy.pause_s
         left = policy.tries
+        handled = sys.exception()
         while True:
+            others = self._running.copy()
             try:
-                if self._traffic is None:
-                    return call()
-                return self._traffic.watch(call, policy.call_s, size / policy.bytes_per_s)
+                return self._attempt(call)
             except (StorageError, TooShortError):
                 raise
             except Exception as error:  # each package has its own exceptions
+                detach(error, handled)
                 failure = classify(error)
                 if failure.kind in {"busy", "locked"}:
                     again = time.monotonic() + pause_s < patient_until
                 else:
                     left -= 1
-                    again = left > 0 and self._is_retryable(action, failure)
+                    again = self._is_retryable(action, failure) and (
+                        left > 0 or _was_crowded_out(failure, others | self._running.copy())
+                    )
                 if not again:
                     raise provider_error(error, self._location, action, name) from error
             time.sleep(pause_s * random.uniform(0.5, 1.0))  # noqa: S311 - no secret
             pause_s = min(pause_s * 2, MAX_PAUSE_S)
+
+    def _attempt(self, call: Callable[[], T]) -> T:
+        outcome: Future[bool] = Future()
+        has_succeeded = False
+        try:
+            self._running[outcome] = os.getpid()
+            result = call()
+            has_succeeded = True
+            return result
+        finally:
+            self._running.pop(outcome, None)
+            outcome.set_result(has_succeeded)
 
     def _is_retryable(self, action: str, failure: Failure) -> bool:
         if failure.kind == "timeout":
@@ -112,3 +127,15 @@ class Calls:
         if failure.kind == "capped":  # a server's limit on bandwidth may last only seconds
             return (failure.status or 0) >= 500
         return failure.kind == "unreachable"
+
+
+def _was_crowded_out(failure: Failure, others: Mapping[Future[bool], int]) -> bool:
+    """Whether the server may have refused a request because of the others that it was serving.
+
+    It waits until one of the `others` succeeds, or all have failed. Requests that were inherited
+    from a parent process are ignored, because they never end in this process.
+    """
+    if failure.kind != "unreachable" or failure.status not in {None, 503}:
+        return False
+    ours = [outcome for outcome, process in others.items() if process == os.getpid()]
+    return any(outcome.result() for outcome in as_completed(ours))

@@ -22,28 +22,35 @@ import contextlib
 import os
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Final, Protocol, Self
+from typing import TYPE_CHECKING, BinaryIO, Final, Protocol, Self, TypeVar, cast
 
 from quorumvault.storage.errors import ObjectRefused, StorageError, TooShortError
+from quorumvault.storage.executor import map_together
 from quorumvault.storage.failures import too_large
 from quorumvault.storage.folder import FolderStore
 from quorumvault.storage.key_folders import KEY_FOLDER, KEY_FOLDER_PREFIX
+from quorumvault.storage.packages import S3, require_package
 from quorumvault.storage.refusals import Refusals
 from quorumvault.storage.urls import check_name, check_prefix, is_name, parse_url, place
 from quorumvault_engines.text import printable
 
 if TYPE_CHECKING:
     import builtins
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from quorumvault.storage.calls import RetryPolicy
     from quorumvault.storage.urls import StorageUrl
 
+T = TypeVar("T")
+U = TypeVar("U")
+
 MAX_NEARBY: Final = 30  # the folders that `Storage.nearby` looks into
 PARALLEL_REQUESTS: Final = {"folder": 1, "s3": 16, "s3a": 16, "webdav": 16}
-"""Sixteen requests for 64 KiB fill a link of 20 Mbit/s with a round trip of up to 200 ms."""
+"""The number of concurrent small requests, by protocol. Sixteen requests for 64 KiB fill a link of
+20 Mbit/s with a round trip of up to 200 ms."""
 OTHER_PARALLEL_REQUESTS: Final = 8
-"""An SFTP server may limit its logins to 10, and Google Drive limits the rate of requests."""
+"""The number of concurrent small requests for all other protocols. It is lower because an SFTP
+server may limit its logins to 10, and Google Drive limits the rate of requests."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +126,8 @@ class Storage:
         self._url, self._options = url, options
         self.safe_url = location.safe_url
         self.parallel_requests = PARALLEL_REQUESTS.get(location.protocol, OTHER_PARALLEL_REQUESTS)
+        # Other servers may ban a device that sends a wrong password several times.
+        self._may_overlap = location.protocol in {"s3", "s3a"}
         self.folder: Path | None = None
         self._store: _Store
         if location.protocol == "folder":
@@ -138,8 +147,27 @@ class Storage:
         self.close()
 
     def place(self) -> tuple[object, ...]:
-        """What tells this storage from the others that this machine can reach."""
+        """A value that identifies this storage among all those that this machine can reach."""
         return place(self._url, self._options)
+
+    def map(self, request: Callable[[T], U], items: Iterable[T]) -> builtins.list[U]:
+        """Call `request` for each item, `parallel_requests` at a time; the results keep the order.
+
+        Use it only for requests that are safe in any order. `map_together` says what happens after
+        an error.
+        """
+        waiting, results = [*items], []
+        if self.parallel_requests == 1 or len(waiting) <= 1:
+            return [*map(request, waiting)]
+        if not self._may_overlap:
+            results.append(request(waiting.pop(0)))
+            self._may_overlap = True
+        return results + map_together(request, waiting, self.parallel_requests)
+
+    def both(self, first: Callable[[], T], second: Callable[[], U]) -> tuple[T, U]:
+        """Make two requests, at the same time if the storage allows it; return both results."""
+        calls: tuple[Callable[[], object], ...] = (first, second)
+        return cast("tuple[T, U]", tuple(self.map(lambda call: call(), calls)))
 
     def require_folder(self, key_folders: Sequence[str]) -> None:
         """Check, before writing, that one of the folders of earlier backups is there.
@@ -207,7 +235,7 @@ class Storage:
         self._store.put(check_name(name), data)
 
     def put_file(self, name: str, file: BinaryIO, size: int) -> None:
-        """As `put`, with the next `size` bytes of a seekable file, in little memory."""
+        """Store the next `size` bytes of a seekable file as `put` would, but in little memory."""
         start = file.tell()
         if file.seek(0, os.SEEK_END) < start + size:
             raise TooShortError
@@ -286,11 +314,11 @@ class Storage:
     def sync(self) -> None:
         """Return when everything stored, read or deleted before this call survives a power cut.
 
-        Objects that were read count because a killed run may have stored them without a sync.
+        It also covers the objects that were read, because a killed run may have stored them without
+        a sync.
 
         Raises:
             StorageError: the disk failed or is full; recently stored objects may be lost.
-
         """
         if isinstance(self._store, FolderStore):  # a provider stores an object before it answers
             self._store.sync()
@@ -301,7 +329,7 @@ class Storage:
 
 
 def _remote(location: StorageUrl, retries: RetryPolicy | None) -> _Store:
-    # fsspec loads slowly, and a folder does not need it.
+    # The providers' packages load slowly, so a storage imports only its own.
     from quorumvault.storage.calls import RetryPolicy  # noqa: PLC0415
 
     if location.protocol == "gdrive":
@@ -309,11 +337,14 @@ def _remote(location: StorageUrl, retries: RetryPolicy | None) -> _Store:
 
         return DriveStore(location, retries or RetryPolicy())
 
-    from quorumvault.storage.connect import S3  # noqa: PLC0415
+    require_package(location)
+    if location.protocol in S3:
+        from quorumvault.storage.s3.store import S3Store  # noqa: PLC0415
+
+        return S3Store(location, retries or RetryPolicy())
+
     from quorumvault.storage.remote import RemoteStore  # noqa: PLC0415
-    from quorumvault.storage.s3 import S3Store  # noqa: PLC0415
     from quorumvault.storage.webdav import WebDavStore  # noqa: PLC0415
 
-    stores = {"webdav": WebDavStore, **dict.fromkeys(S3, S3Store)}
-    store = stores.get(location.protocol, RemoteStore)
+    store = WebDavStore if location.protocol == "webdav" else RemoteStore
     return store(location, retries or RetryPolicy())

@@ -72,11 +72,10 @@ class NotThere(StorageError):
 
 
 class ObjectRefused(StorageError):
-    """The storage refuses single objects while it reads others. They are unknown, not damaged.
+    """The storage refuses single objects while it delivers others. They may well be intact.
 
     Attributes:
         objects, files: as for `Damaged`, if the error sums up a verification or a restore.
-
     """
 
     def __init__(

@@ -1,10 +1,12 @@
-"""The event loop of the storage packages that use asyncio, such as s3fs, in place of fsspec's own.
+"""An event loop for the storage packages that use asyncio, such as gcsfs. It replaces fsspec's.
 
-fsspec asks the app's loop policy for its loop, and gets one that never runs in a Qt app. Under
-gevent, it makes the app's thread look as if it ran asyncio, so that Django refuses all queries.
+fsspec gets its own loop from the app's loop policy, and in a Qt app that loop never runs. Under
+gevent, fsspec's loop makes the app's thread look as if it ran asyncio, so that Django refuses all
+queries.
 
-The SDK's loop cannot serve here: fsspec waits for results with `threading`, whose patched locks
-need a thread of the same kind. So this loop runs in whatever the app has made of threads.
+The SDK's loop cannot be used instead. fsspec waits for results with the locks of `threading`, and
+if gevent has patched those, they work only with gevent's threads. So this loop runs in the kind of
+thread that the app uses, whether patched or native.
 """
 
 from __future__ import annotations
@@ -34,7 +36,11 @@ class _Loop(asyncio.SelectorEventLoop):
         select = selector.select
 
         def select_unseen(timeout: float | None = None) -> object:
-            """Other greenlets run meanwhile, and asyncio keeps one running loop for all of them."""
+            """Wait for I/O while this loop is not marked as the running one.
+
+            Other greenlets run during the wait. asyncio keeps one running loop for all greenlets of
+            a thread, so they would otherwise see this one.
+            """
             asyncio._set_running_loop(None)  # noqa: SLF001 - exported for event loops
             try:
                 return select(timeout)
@@ -48,7 +54,11 @@ class _Loop(asyncio.SelectorEventLoop):
     def run_in_executor(
         self, executor: object, func: Callable[[*Arguments], T], *args: *Arguments
     ) -> asyncio.Future[T]:
-        """Python's executor would refuse work at the exit, and switch greenlets as it starts."""
+        """Run the function in a new thread, and ignore `executor`.
+
+        Python's executor would refuse work while the process exits, and would switch greenlets when
+        it starts a thread.
+        """
         del executor
         future: Future[T] = Future()
 

@@ -14,10 +14,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
 P = ParamSpec("P")
 T = TypeVar("T")
+U = TypeVar("U")
 
 
 class ThreadExecutor(Executor):
@@ -74,3 +75,26 @@ class ThreadExecutor(Executor):
             except BaseException as error:  # noqa: BLE001 - `result` raises it
                 future.set_exception(error)
         return True
+
+
+def map_together(request: Callable[[T], U], items: Iterable[T], at_once: int) -> list[U]:
+    """Call `request` for each item, in up to `at_once` threads. The results keep the order.
+
+    After an error no further request begins, and the error is raised when the others have ended.
+    Ctrl-C does not wait for them.
+    """
+    threads, failed = ThreadExecutor(at_once), threading.Event()
+
+    def attempt(item: T) -> list[U]:
+        try:
+            return [] if failed.is_set() else [request(item)]
+        except BaseException:
+            failed.set()
+            raise
+
+    try:
+        futures = [threads.submit(attempt, item) for item in items]
+        threads.shutdown()
+    finally:
+        threads.shutdown(wait=False, cancel_futures=True)
+    return [result for future in futures for result in future.result()]

@@ -165,7 +165,7 @@ def classify(error: BaseException) -> Failure:
     """Classify an exception by itself and its causes."""
     details = _details(error)
     text = details.text
-    if PATCHED_SSL in details.words or any(map(_is_recursion_in_ssl, _causes(error))):
+    if any(map(_is_recursion_in_ssl, _causes(error))):
         return Failure("other", PATCHED_SSL)
     if any("SSLCertVerification" in name or "CertificateError" in name for name in details.classes):
         dated = "has expired" in details.words or "not yet valid" in details.words
@@ -176,6 +176,16 @@ def classify(error: BaseException) -> Failure:
         text = f"{text} (HTTP {details.status}{code})"
     kind = _response_kind(details) or _connection_kind(details)
     return Failure(kind, "no answer in time" if kind == "timeout" else text, details.status)
+
+
+def detach(error: BaseException, handled: BaseException | None) -> None:
+    """Keep `classify` from treating the unrelated exception `handled` as a cause of `error`.
+
+    Python links every exception to the one that the caller was handling when it was raised.
+    """
+    for cause in _causes(error):
+        if handled is not None and cause.__context__ is handled:
+            cause.__suppress_context__ = True
 
 
 def is_limit(error: BaseException) -> bool:
@@ -217,7 +227,8 @@ def _response_kind(details: _Details) -> str:
         return ""
     if status in {423, 429}:  # these statuses take priority over the message text
         return _STATUS_KINDS[status]
-    if status == 409 and details.code:  # S3: a conflicting request is running
+    # S3: a conflicting request is running, or an upload paused for too long (status 400).
+    if (status == 409 and details.code) or details.code == "RequestTimeout":
         return "unreachable"
     for kind, words in _WORD_KINDS.items():
         if words.search(details.words) and (status or kind == "full"):
@@ -240,6 +251,8 @@ def _connection_kind(details: _Details) -> str:
         return "unreachable"
     if classes & _DENIED_CLASSES:
         return "denied"
+    if "NewConnectionError" in classes:  # urllib3 derives it from its class for timeouts
+        return "unreachable"
     if "TimeoutError" in classes or classes & _TIMEOUT_CLASSES:
         return "timeout"
     if classes & _UNREACHABLE_CLASSES or details.errnos & _UNREACHABLE_ERRNO:
@@ -330,6 +343,12 @@ def disk_error(error: OSError, location: StorageUrl, action: str, name: str) -> 
     return StorageError(f"{failed}: {text}")
 
 
+def wrong_options(error: Exception, location: StorageUrl) -> StorageError:
+    """The error for a provider's package that refuses the storage's options."""
+    why = location.redact(str(error))
+    return StorageError(f"{location.safe_url} can't be used with these options: {why}")
+
+
 def no_bucket(url: str) -> StorageError:
     """The error for a bucket or container that does not exist."""
     return StorageError(f"{url} names a bucket that does not exist: create it, or correct the name")
@@ -351,7 +370,10 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
 
 
 def _is_recursion_in_ssl(error: BaseException) -> bool:
-    """The settings of an `ssl.SSLContext` call themselves once that name means another class."""
+    """Whether this is a RecursionError inside the `ssl` module.
+
+    The property setters of `ssl.SSLContext` recurse for ever if a library has replaced that class.
+    """
     frames = traceback.walk_tb(error.__traceback__ if isinstance(error, RecursionError) else None)
     return any(frame.f_globals.get("__name__") == "ssl" for frame, _ in frames)
 

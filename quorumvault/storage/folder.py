@@ -53,7 +53,7 @@ from quorumvault.storage.part_files import (
     write_all,
     write_part,
 )
-from quorumvault.storage.transfers import open_blocks, read_blocks, walk_folders
+from quorumvault.storage.transfers import BLOCK_BYTES, open_blocks, read_blocks, walk_folders
 from quorumvault.storage.urls import is_name
 from quorumvault_engines import durable_file
 
@@ -177,7 +177,7 @@ class FolderStore:
 
         def fill(descriptor: int) -> None:
             file.seek(start)
-            for block in read_blocks(file, size):
+            for block in read_blocks(file, size, BLOCK_BYTES):
                 write_all(descriptor, block)
 
         self._put(name, fill)
@@ -227,7 +227,11 @@ class FolderStore:
         return self._remove_partial_in(folder) + sum(map(self.remove_partial, inside))
 
     def erase_versions(self, prefix: str, keep: Collection[str]) -> str:
-        """Nothing to do: a folder has no versions, but its disk or an app may."""
+        """Delete nothing, because a folder keeps no old versions.
+
+        Returns a warning that disk snapshots, or an app that synchronises the folder, may keep
+        some.
+        """
         del prefix, keep
         return (
             f"snapshots of the disk of {self._root}, and the trash of an app that synchronises the"
@@ -235,7 +239,7 @@ class FolderStore:
         )
 
     def close(self) -> None:
-        """Nothing is kept open."""
+        """Do nothing, because this store keeps no file open between calls."""
 
     # ------------------------------------------------------------ helpers
 
@@ -255,7 +259,7 @@ class FolderStore:
     def _put(self, name: str, fill: Callable[[int], None]) -> None:
         folder, _, last = name.rpartition("/")
         with self._disk_errors("write", name):
-            for turn in range(TRIES):
+            for tries in range(TRIES):
                 # Another process may remove the folder while it is empty, or the part file before
                 # it is locked; then try again.
                 try:
@@ -265,7 +269,7 @@ class FolderStore:
                             part, file = new_part(parent)
                         write_part(parent, part, file, last, fill)
                 except OSError as error:
-                    stale_mount = error.errno == errno.ESTALE and turn == TRIES - 1
+                    stale_mount = error.errno == errno.ESTALE and tries == TRIES - 1
                     if error.errno not in REMOVED or stale_mount:
                         raise
                 else:
@@ -274,7 +278,7 @@ class FolderStore:
                         self._unsynced.add(name)
                     return
                 self._check_root()
-                pause_s = random.uniform(0, min(MAX_PAUSE_S, 0.001 * 2**turn))  # noqa: S311 - no secret
+                pause_s = random.uniform(0, min(MAX_PAUSE_S, 0.001 * 2**tries))  # noqa: S311 - no secret
                 time.sleep(pause_s)
             raise StorageUnreachable(
                 f"can't write {name}: its folder in {self._location.safe_url} is removed repeatedly"

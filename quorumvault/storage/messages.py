@@ -57,12 +57,21 @@ class Remedy:
         finish-or-recover: Repeat `new_key` to finish the key change, or recover the key with the
             newest password or digits.
         finish-switch: Repeat `switch_to_digits` and `confirm_digits`, or call `abandon`.
+        finish-disable: Repeat `disable`, or call `abandon`.
         replace-leaked-key: Call `new_key(leaked=True)`.
         replace-vault-key: Call `change_password(replace=True)`.
+        replace-with-new-key (leaked): Ask the user, then call `new_key(leaked=leaked,
+            replace=True)`.
+        make-new-digits: Call `make_digits(leaked=True)`, then `new_key(leaked=True)`.
+        new-account: Ask the user, then call `change_password(new_account=True)`.
+        new-profile: Ask the user, then turn backups on with another `Backup` and a new profile.
+        reach-vault: Get a new token or repair the connection, then call `create`.
+        switch-to-digits: Call `switch_to_digits` and `confirm_digits`. The digits count even if the
+            vault cannot be reached.
         show-digits: Call `show_digits`.
         keep-copies: Call `disable(delete_copies=False)`.
         lock-key-again: Call `change_password`, or `switch_to_digits` and `confirm_digits`.
-        give-up-key: Ask the user, then call `disable(delete_vault_key=True)`.
+        give-up-key: Ask the user, then call `disable(give_up_key=True)`.
         delete-record: Call `Vault.delete`.
         give-credentials: Set the storage option `credentials`.
         allow-plain-http: Set the storage option `plain_http`.

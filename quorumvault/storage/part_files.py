@@ -113,7 +113,10 @@ def _is_abandoned(name: str, descriptor: int) -> bool:
 
 
 def _machine_tag(nonce: str) -> str:
-    """This machine's mark; it differs for each file, so that a provider can't group them."""
+    """Return the tag that marks a part file as this machine's.
+
+    The tag differs for each file, so that a provider cannot group the files by machine.
+    """
     return hashlib.sha256(os.fsencode(nonce + socket.gethostname()) + _machine_id()).hexdigest()[:8]
 
 

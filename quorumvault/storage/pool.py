@@ -1,12 +1,14 @@
 """Lends connections to threads, for the packages whose connections are not thread-safe.
 
 A server or its firewall may admit only a few connections, and its refusal can look like any other
-failure. So a connection that cannot be opened is no error while another one is open. That limit is
-only a guess, so the pool later asks for one more connection at a time, in the background.
+failure. So if a new connection fails while another one is open, the pool assumes such a limit and
+raises no error. That is only a guess, so the pool later tries to open more connections, one at a
+time and in the background.
 
-A refused login sets a firm limit, because a server may ban a user who repeats it. If all
-connections are then lost and a new login succeeds, the pool tries further logins one at a time.
-The limit of a second refusal lasts until the pool is closed.
+A refused login fixes the limit at the present number of connections, because a server may ban a
+user who repeats the login. If all connections are then lost and a new login succeeds, the pool
+tries further logins one at a time. After a second refusal, the limit lasts until the pool is
+closed.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ log: Final = logging.getLogger("quorumvault.sftp")
 
 
 class Pool(Generic[T]):
-    """Begins with the connection `first`, and opens more on demand."""
+    """A pool of connections to one server, which begins with `first` and opens more on demand."""
 
     def __init__(self, first: T, connect: Callable[[], T], disconnect: Callable[[T], None]) -> None:
         self._connect, self._disconnect = connect, disconnect
@@ -52,7 +54,7 @@ class Pool(Generic[T]):
 
     @contextlib.contextmanager
     def one(self) -> Iterator[T]:
-        """A connection for one call. It is discarded if the call's error may have broken it."""
+        """Lend a connection for one call, and discard it if the call's error may have broken it."""
         connection = self._take()
         try:
             yield connection
@@ -94,7 +96,10 @@ class Pool(Generic[T]):
                 return connection
 
     def _try_again(self, pause_s: float) -> None:
-        """No call waits for this alone, because a firewall may let it run into the time limit."""
+        """Try to open one more connection in the background, after an earlier one was refused.
+
+        No call depends on this attempt alone, because a firewall may stall it until the time limit.
+        """
         with contextlib.suppress(Exception):  # none is open, so the next call connects by itself
             if (connection := self._open(pause_s)) is None:
                 return
@@ -107,7 +112,10 @@ class Pool(Generic[T]):
             self._disconnect(connection)
 
     def _open(self, earlier_pause_s: float) -> T | None:
-        """One of `_opening_count`; None if it is refused while another connection is open."""
+        """Open a connection that the caller has already counted in `_opening_count`.
+
+        Returns None if it is refused while another connection is open.
+        """
         open_before = self._open_count
         try:
             connection = self._connect()
@@ -155,7 +163,10 @@ class Pool(Generic[T]):
 
 
 def naming_limits(connect: Callable[[], T]) -> T:
-    """Connect. If the server turns us away without a reason, the error names a limit as a cause."""
+    """Call `connect`, and explain a connection that the server rejects without a reason.
+
+    The error then says that the server may be down or may limit its connections.
+    """
     try:
         return connect()
     except StorageError:
@@ -169,7 +180,7 @@ def naming_limits(connect: Callable[[], T]) -> T:
 
 
 def _may_pass(error: Exception) -> bool:
-    """Whether a connection was turned away for now, and not for its credentials or settings."""
+    """Whether a failure to connect may be temporary, unlike wrong credentials or settings."""
     if isinstance(error, StorageError):
         return False
     if isinstance(error, ftplib.error_temp):

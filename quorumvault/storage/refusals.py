@@ -103,7 +103,7 @@ class Refusals:
             raise _refusal(error) from error
 
     def was_read(self, name: str, size: int) -> None:
-        """Note that an object was read."""
+        """Record that an object was read."""
         self.errors.pop(name, None)
         self._remembered.discard(name)
         self._smallest = min(self._smallest or (size, name), (size, name))
@@ -132,7 +132,10 @@ class Refusals:
 
 
 def _refusal(error: StorageError) -> ObjectRefused:
-    """The same error for one object. It has no traceback, because many of them may be kept."""
+    """Convert a storage's error to an `ObjectRefused` with the same message.
+
+    The result has no traceback, because many such errors may be kept in memory.
+    """
     kinds = {
         NotDownloaded: NotDownloaded,
         StorageDenied: ObjectDenied,

@@ -1,10 +1,10 @@
-"""Any provider that fsspec supports as the storage; `s3` and `webdav` adapt it to those two.
+"""Stores objects at any provider that fsspec supports; `webdav` adapts this to WebDAV.
 
 fsspec is a thin layer over packages with different guarantees, so this module adds its own:
 
 - Listings are never cached, and an object's size is asked by name.
 - Every call has a time limit and retries (`calls`); the packages' own retries are off.
-- After a write to a provider that may keep half an object, the size is checked.
+- After a write, the size is checked, because the provider may keep half an object.
 - Packages whose connections are not thread-safe get a pool of connections.
 """
 
@@ -13,16 +13,22 @@ from __future__ import annotations
 import contextlib
 import io
 from functools import partial
-from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar
+from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar, cast
 
+from quorumvault.storage import transfers
 from quorumvault.storage.calls import Calls
-from quorumvault.storage.connect import SFTP, Connections
+from quorumvault.storage.connect import Connections
 from quorumvault.storage.errors import NotThere, StorageError, StorageUnreachable
-from quorumvault.storage.executor import ThreadExecutor
+from quorumvault.storage.executor import ThreadExecutor, map_together
 from quorumvault.storage.failures import classify, no_bucket
+from quorumvault.storage.packages import SFTP
+from quorumvault.storage.time_limits import run_within
 from quorumvault.storage.transfers import (
+    DELETE_THREADS,
     FOLDER_TRIES,
+    LIST_THREADS,
     Listing,
+    MemoryFile,
     open_blocks,
     read_exactly,
     upload,
@@ -40,24 +46,22 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-MAX_SINGLE_BYTES: Final = 32 << 20  # larger objects are uploaded in parts
-DELETE_THREADS: Final = 4
+HAS_TIME_LIMITS: Final = SFTP | {"webdav"}  # their connections fail if no bytes move
 HAS_RMDIR: Final = SFTP | {"ftp", "smb"}  # their servers refuse to remove a folder with contents
 BUCKETS: Final = frozenset({"gs", "gcs", "az", "abfs", "abfss", "oci"})
-"""These need no folders, and `mkdir` may create a bucket, even one with a mistyped name."""
+"""The protocols of bucket storages. They need no folders, and their `mkdir` must not be called: it
+may create a bucket, even one with a mistyped name."""
 
 
 class RemoteStore:
     """The objects at a provider."""
 
-    atomic = False
-    """Whether the provider has no folders, and replaces objects completely or not at all."""
-
     def __init__(self, location: StorageUrl, retries: RetryPolicy) -> None:
         self._location = location
+        self._retries = retries
         self._connections = Connections(location, retries)
         self._root = self._connections.root
-        self._calls = Calls(location, retries, self._connections.traffic, atomic=self.atomic)
+        self._calls = Calls(location, retries, atomic=False)
         self._folders: set[str] = set()  # paths that are known to exist
 
     # ------------------------------------------------------------ reading
@@ -67,7 +71,7 @@ class RemoteStore:
         return walk_folders(self.entries, folder, start, self._entries_of_many)
 
     def entries(self, folder: str) -> list[tuple[str, bool, int]]:
-        """Name, whether it is a folder, and size of all that a folder contains."""
+        """List (name, is_folder, size) for each entry of a folder."""
         return self._listing(lambda fs: self._list(fs, self._path(folder)), folder)
 
     def get(self, name: str, limit: int) -> bytes:
@@ -91,12 +95,14 @@ class RemoteStore:
 
     def put(self, name: str, data: bytes | bytearray | memoryview) -> None:
         """Store the bytes under the name."""
-        whole = data if isinstance(data, bytes) else bytes(data)
-        self._write_in_folder(name, lambda: io.BytesIO(whole), len(whole))
+        if self._location.protocol in HAS_TIME_LIMITS:
+            self._write_in_folder(name, lambda: cast("BinaryIO", MemoryFile(data)), len(data))
+        else:  # A call that exceeds its limit keeps running, while the caller reuses its buffer.
+            self._write_in_folder(name, partial(io.BytesIO, bytes(data)), len(data))
 
     def put_file(self, name: str, file: BinaryIO, size: int) -> None:
         """Store the next `size` bytes of the file under the name."""
-        if size <= MAX_SINGLE_BYTES:
+        if size <= transfers.MAX_SINGLE_BYTES:
             self.put(name, read_exactly(file, size))
             return
         start = file.tell()
@@ -131,7 +137,10 @@ class RemoteStore:
             self._remove_empty(folder)
 
     def erase_versions(self, prefix: str, keep: Collection[str]) -> str:
-        """Nothing to do: fsspec has no access to the versions that a provider keeps."""
+        """Delete nothing, and return a warning that the provider may keep older versions.
+
+        fsspec has no access to those versions.
+        """
         del prefix, keep
         return (
             f"{self._location.safe_url} may keep deleted files in a trash or as older versions:"
@@ -157,7 +166,11 @@ class RemoteStore:
 
     def _entries_of_many(self, folders: list[str]) -> dict[str, Listing]:
         if self._location.protocol not in SFTP:
-            return {}
+            listed: dict[str, Listing] = {}
+            # After an error, the walk yields the earlier folders and lists the failed one again.
+            with contextlib.suppress(StorageError):
+                map_together(lambda f: listed.update({f: self.entries(f)}), folders, LIST_THREADS)
+            return listed
         names = {self._path(each): each for each in folders}
         found = self._call("list", folders[0], lambda fs: fs.list_folders([*names]))
         return {names[path]: self._relative(each, names[path]) for path, each in found.items()}
@@ -199,7 +212,7 @@ class RemoteStore:
             with contextlib.suppress(NotThere):
                 self._create_folder(path.rpartition("/")[0])
                 self._call("write", name, write, size)
-                stored = size if self.atomic else self.size(name)
+                stored = self.size(name)
                 if stored == size:
                     return
                 has = "nothing" if stored is None else f"{stored} bytes"
@@ -212,7 +225,7 @@ class RemoteStore:
         raise failure
 
     def _create_folder(self, path: str, *, parents: bool = True) -> None:
-        if self.atomic or self._location.protocol in BUCKETS or not path or path in self._folders:
+        if self._location.protocol in BUCKETS or not path or path in self._folders:
             return
         if len(path) > len(self._root):
             self._create_folder(path.rpartition("/")[0])
@@ -261,7 +274,10 @@ class RemoteStore:
             with self._connections.one() as fs:
                 return call(fs)
 
-        return self._calls.make(action, name, attempt, size)
+        if self._location.protocol in HAS_TIME_LIMITS:
+            return self._calls.make(action, name, attempt)
+        limit_s = self._retries.call_s + size / self._retries.bytes_per_s
+        return self._calls.make(action, name, partial(run_within, limit_s, attempt))
 
     # ------------------------------------------------------------ single requests
 
@@ -274,18 +290,14 @@ class RemoteStore:
         return fs.info(path)
 
     def _read(self, fs: AbstractFileSystem, path: str, start: int, end: int) -> bytes:
-        if fs.async_impl:
+        if self._location.protocol in SFTP or fs.async_impl:
             return fs.cat_file(path, start=start, end=end)
         with fs.open(path, "rb") as file:
             file.seek(start)
-            data: bytes = file.read(end - start)
-            if self._location.protocol in SFTP:
-                # This fails if paramiko took a broken connection for the end of the file.
-                file.stat()  # type: ignore[attr-defined]
-        return data
+            return file.read(end - start)
 
     def _write(self, fs: AbstractFileSystem, path: str, file: BinaryIO, size: int) -> None:
-        if size <= MAX_SINGLE_BYTES:
+        if size <= transfers.MAX_SINGLE_BYTES:
             fs.pipe_file(path, read_exactly(file, size))
         else:
             upload(fs, path, file, size)

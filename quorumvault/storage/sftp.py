@@ -7,14 +7,16 @@ refuses the settings that it cannot follow.
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import stat
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import unquote, urlsplit
 
 import paramiko  # type: ignore[import-untyped]
 from fsspec.utils import infer_storage_options
 from paramiko import Message, SFTPAttributes, sftp
+from paramiko.sftp import int64  # type: ignore[import-untyped]
 
 from quorumvault.storage import ssh_program
 from quorumvault.storage.errors import StorageError
@@ -22,8 +24,14 @@ from quorumvault.storage.ssh_command import NotWithSshError
 from quorumvault.storage.ssh_login import Login
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
     from quorumvault.storage.urls import StorageUrl
 
+K = TypeVar("K")
+
+PIECE_BYTES: Final = 32 << 10  # All servers accept reads and writes of this size.
+PIECES_AT_ONCE: Final = 32  # OpenSSH's own client keeps 64 requests in flight.
 _POLICIES: Final = {
     "auto_add": paramiko.AutoAddPolicy,
     "warning": paramiko.WarningPolicy,
@@ -68,7 +76,7 @@ def open_sftp(
             client = on_failure.enter_context(paramiko.SSHClient())
             client.set_missing_host_key_policy(policy)
             login.pop("host_key_policy", None)
-            ftp = Login(location, url["host"], login, advice).open(client)
+            ftp = Login(location, url["host"], login, advice, call_s).open(client)
         ftp.get_channel().settimeout(call_s)  # for each piece of 32 KiB
         root = _from_home(ftp, url["path"])
         on_failure.pop_all()
@@ -105,13 +113,11 @@ class _FileSystem:
     fsspec's class for SFTP insists on doing the login itself.
     """
 
-    async_impl = False
-
     def __init__(self, ftp: paramiko.SFTPClient, client: object) -> None:
         self.ftp, self.client, self.rmdir = ftp, client, ftp.rmdir
 
     def invalidate_cache(self) -> None:
-        """Nothing is cached."""
+        """Do nothing, because this file system caches no listings."""
 
     def info(self, path: str) -> dict[str, object]:
         return _describe(path, self.ftp.stat(path))
@@ -122,9 +128,40 @@ class _FileSystem:
     def open(self, path: str, mode: str, block_size: int = -1) -> paramiko.SFTPFile:
         return self.ftp.open(path, mode, bufsize=block_size)
 
+    def cat_file(self, path: str, start: int, end: int) -> bytes:
+        """Read a range of bytes, or the part of it that the file has."""
+        data = io.BytesIO()
+        wanted = [(at, min(PIECE_BYTES, end - at)) for at in range(start, end, PIECE_BYTES)]
+        with self.open(path, "rb") as file:
+            while wanted:
+                batch, wanted = wanted[:PIECES_AT_ONCE], wanted[PIECES_AT_ONCE:]
+                requests = {(at, size): (file.handle, int64(at), size) for at, size in batch}
+                for (at, size), kind, msg in self._ask(sftp.CMD_READ, requests):
+                    if kind != sftp.CMD_DATA:
+                        with contextlib.suppress(EOFError):  # the status for the end of the file
+                            self._check_status(kind, msg)
+                            raise paramiko.SFTPError("the server's answer to a read has no data")
+                    piece = msg.get_string()[:size] if kind == sftp.CMD_DATA else b""
+                    data.seek(at - start)
+                    data.write(piece)
+                    if not piece:
+                        end = min(end, at)
+                    elif len(piece) < size:  # A server may send less than it has.
+                        wanted.append((at + len(piece), size - len(piece)))
+                wanted = [each for each in wanted if each[0] < end]
+        data.truncate(end - start)
+        return data.getvalue()
+
     def pipe_file(self, path: str, data: bytes) -> None:
+        """Write a file. Its last piece goes alone, so that only a complete file has its size."""
+        view, places = memoryview(data), range(0, len(data), PIECE_BYTES)
+        early, last = places[:-1], places[-1:]
+        batches = [early[n : n + PIECES_AT_ONCE] for n in range(0, len(early), PIECES_AT_ONCE)]
         with self.open(path, "wb") as file:
-            file.write(data)
+            for batch in (*batches, last):
+                requests = {at: (file.handle, int64(at), view[at:][:PIECE_BYTES]) for at in batch}
+                for _, kind, msg in self._ask(sftp.CMD_WRITE, requests):
+                    self._check_status(kind, msg)
 
     def mkdir(self, path: str, **_: object) -> None:
         if self._kind(path) is None:
@@ -140,9 +177,14 @@ class _FileSystem:
             return None
 
     def list_folders(self, paths: list[str]) -> dict[str, list[dict[str, object]]]:
-        """List folders in the round trips that one of them takes; omit those that fail."""
-        opened = self._ask(sftp.CMD_OPENDIR, {each: each.encode() for each in paths})
-        handles = {path: msg.get_string() for path, kind, msg in opened if kind == sftp.CMD_HANDLE}
+        """List several folders concurrently, and omit those whose listing fails.
+
+        This takes no more round trips than listing the largest of them.
+        """
+        opened = self._ask(sftp.CMD_OPENDIR, {each: [each.encode()] for each in paths})
+        handles = {
+            path: [msg.get_string()] for path, kind, msg in opened if kind == sftp.CMD_HANDLE
+        }
         found: dict[str, list[dict[str, object]]] = {path: [] for path in handles}
         unfinished = dict(handles)
         while unfinished:
@@ -159,21 +201,38 @@ class _FileSystem:
         self._ask(sftp.CMD_CLOSE, handles)
         return found
 
-    def _ask(self, command: int, arguments: dict[str, bytes]) -> list[tuple[str, int, Message]]:
-        """Send each path's request before reading any answer. paramiko has no public way to."""
+    def _ask(
+        self, command: int, requests: Mapping[K, Sequence[object]]
+    ) -> list[tuple[K, int, Message]]:
+        """Send a request with each list of arguments, and only then read the answers.
+
+        This uses private methods. paramiko's public ways to pipeline requests cover only files,
+        and can overlook a failed write.
+        """
         send, receive = self.ftp._async_request, self.ftp._read_packet  # noqa: SLF001
-        paths = {send(type(None), command, each): path for path, each in arguments.items()}
+        keys = {send(type(None), command, *each): key for key, each in requests.items()}
         answers = []
-        while paths:
+        while keys:
             kind, data = receive()
+            number = (msg := Message(data)).get_int()
+            self.ftp._expecting.pop(number, None)  # noqa: SLF001 - or it would grow for ever
             # paramiko does not wait for every answer, so one may belong to an earlier request.
-            if (number := (msg := Message(data)).get_int()) in paths:
-                answers.append((paths.pop(number), kind, msg))
+            if number in keys:
+                answers.append((keys.pop(number), kind, msg))
         return answers
+
+    def _check_status(self, kind: int, msg: Message) -> None:
+        """Raise paramiko's error for an answer, unless the answer is the status of success."""
+        if kind != sftp.CMD_STATUS:
+            raise paramiko.SFTPError("the server's answer is not a status")
+        self.ftp._convert_status(msg)  # noqa: SLF001
 
 
 def _from_home(ftp: paramiko.SFTPClient, path: str) -> str:
-    """Resolve `/~/`, unless the storage is in a folder named `~`, as releases up to 0.3.0 made."""
+    """Replace a leading `/~/` with the user's home folder on the server.
+
+    The path stays as it is if it exists literally. Releases up to 0.3.0 created a folder named `~`.
+    """
     if not f"{path}/".startswith("/~/"):
         return path
     try:

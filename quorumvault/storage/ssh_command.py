@@ -46,7 +46,10 @@ _ANSWER: Final = re.compile(rb"[^\0\r\n]{0,1023}")  # what ssh reads from its as
 
 
 class NotWithSshError(Exception):
-    """`ssh` cannot do this login. The text says why and what to do, and follows the word "ssh,"."""
+    """The `ssh` program cannot be used for this login.
+
+    The text says why, and what to do. It is a clause that follows the word "ssh," in a message.
+    """
 
 
 def find_ssh(host: str, options: dict[str, Any]) -> str:
@@ -80,18 +83,18 @@ def kill(process: subprocess.Popen[bytes]) -> None:
 
 
 class Command:
-    """The command for one login, whose temporary files are in the private `folder`.
+    """The `ssh` command for one login. Its temporary files are in the private `folder`.
 
     Attributes:
         name: the server's name in `known_hosts` files.
         known: its entries there.
-        default_keys: the settings that add those default keys which the configuration replaces.
+        default_keys: settings that offer the default keys too, which `ssh` skips once a key is
+            named.
         withheld: why the server gets no password, once `withholds_password` has found a reason.
 
     Raises:
         NotWithSshError: `ssh` does not work for this user or with these files.
         OSError: the configuration needs the network, or a command in it hangs for `limit_s`.
-
     """
 
     def __init__(
@@ -130,9 +133,10 @@ class Command:
                 self._first_use = None
 
     def withholds_password(self, output: bytes) -> bool:
-        """Whether `ssh`, which has printed `output`, has accepted a key that cannot be saved.
+        """Whether the password must be withheld, because the accepted host key cannot be saved.
 
-        If so, an `ssh` that is started afterwards lets no server ask for the password.
+        `output` is what `ssh` has printed. If the result is true, every later `ssh` of this command
+        runs with password authentication turned off.
         """
         self.remember_host_key()
         if b"list of known hosts (%s" % bytes(self.folder) in output:  # "Failed to add the host"
@@ -146,10 +150,11 @@ class Command:
         return bool(self.withheld)
 
     def _config(self, option: str | None) -> list[str]:
-        """The option `-F`, if `ssh` would not read the right files by itself.
+        """Return `-F FILE` if `ssh` would not read the right configuration by itself.
 
-        `ssh` refuses an included file that another user can change, but does not check the file of
-        `-F`. So root includes that file, and no command or library of another user ever runs.
+        `ssh` refuses an included file that another user can change, but does not check the file
+        that `-F` names. So when running as root, the configuration is loaded through `Include`.
+        That keeps root from running a command or library that another user has put there.
         """
         files = ssh_config.config_files(option)
         if option is None and _in_home(ssh_config.USER_CONFIG) == ssh_config.USER_CONFIG:
@@ -163,7 +168,10 @@ class Command:
         return ["-F", str(self.folder / "config")]
 
     def _look_up(self, limit_s: float) -> dict[str, list[str]]:
-        """The settings for the host. If `ssh` cannot tell them, the built-in login gets a turn."""
+        """Return the settings for the host, from `ssh -G`.
+
+        If `ssh` cannot report them, NotWithSshError is raised, so that the built-in login is tried.
+        """
         # These are files, because a command of `Match exec` may keep a pipe open for ever.
         settings, messages = self.folder / "settings", self.folder / "messages"
         with settings.open("wb") as stdout, messages.open("wb") as stderr:
@@ -221,7 +229,10 @@ class Command:
         return ssh_config.expand(_in_home(setting), *self._server)
 
     def _identity(self, setting: str) -> str:
-        """Name a key, or a private copy if `ssh` would refuse the file's form or permissions."""
+        """Return the `IdentityFile` setting for a key file.
+
+        If `ssh` would refuse the file's form or permissions, the setting names a private copy.
+        """
         file = self._path(setting).removesuffix(".pub")
         with contextlib.suppress(OSError, ValueError, UnsupportedAlgorithm):  # ssh will say why
             text = Path(file).read_bytes() if Path(file).is_file() else b""
@@ -264,9 +275,9 @@ def _translate(options: dict[str, Any]) -> Iterator[str]:
 
 
 def _in_home(path: str) -> str:
-    """The path with $HOME as the home folder, if it was written with `~` or exists there.
+    """Move a path from the account's home folder to $HOME, if it begins with `~` or exists there.
 
-    `ssh` ignores $HOME, which a service or container may set to give us its files.
+    `ssh` ignores $HOME, but a service or container may set it to say where its files are.
     """
     import pwd  # noqa: PLC0415 - Windows lacks it
 

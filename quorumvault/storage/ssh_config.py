@@ -38,7 +38,8 @@ _HARMLESS: Final = re.compile(
     r"|updatehostkeys|usekeychain|visualhostkey|ciphers|kexalgorithms|macs|protocol|ipqos"
     r"|addressfamily|connectionattempts|escapechar|\w*(local|remote)command|rekeylimit"
 )
-"""These choose neither the server nor the credentials that it gets."""
+"""The settings that may be ignored, because they affect neither which server is contacted nor which
+credentials it gets."""
 _LISTS: Final = frozenset({"identityfile", "certificatefile"})
 _SETTING: Final = re.compile(r"\s*([A-Za-z0-9]+)[\s=]+(\S.*)")
 
@@ -62,7 +63,10 @@ def expand(path: str, host: str, port: object, user: str) -> str:
 
 
 def unusable(file: str, why: str) -> StorageError:
-    """The error for a file. `why` must not quote it, because a key may be named by mistake."""
+    """Return the error for a configuration file that cannot be used.
+
+    `why` must not quote the file's content, because the user may have named a key file by mistake.
+    """
     return StorageError(
         f"cannot use {file}: {why}. Correct it, or ignore it with the storage option"
         f" ssh_config={NO_CONFIG}"
@@ -70,7 +74,10 @@ def unusable(file: str, why: str) -> StorageError:
 
 
 def look_up(host: str, files: list[str], advice: str) -> dict[str, list[str]]:
-    """The words of each setting for a host, by its name in lower case; raises StorageError."""
+    """Read the SSH settings that apply to a host; raises StorageError.
+
+    The result maps each setting's name, in lower case, to the words of its value.
+    """
     found: dict[str, list[str]] = {}
     read: list[os.stat_result] = []
     for file in files:
@@ -110,9 +117,10 @@ def _settings(
     *,
     depth: int = 0,
 ) -> Iterator[tuple[str, str, list[str]]]:
-    """Place, name and words of each setting for the host, and of each `Match` that is not plain.
+    """Yield (location, name, words) for each setting in a file that applies to the host.
 
-    `read` receives the status of each file.
+    Every `Match` line that this module cannot evaluate is yielded too. The status of each file that
+    is read is appended to `read`.
     """
     if depth > MAX_INCLUDE_DEPTH:
         raise unusable(file, "it includes itself")
@@ -143,7 +151,7 @@ def _settings(
 
 
 def _words(value: str) -> list[str]:
-    """The words before a comment; none if a quote is not closed."""
+    """Split a setting's value into words, up to any comment; empty if a quote is not closed."""
     try:
         before = re.match(r"""(?:"[^"]*"|'[^']*'|(?!\s#).)*""", value)
         return shlex.split(before[0].replace("\\", "\\\\")) if before else []

@@ -1,6 +1,7 @@
-"""Says why a login failed. `ssh` exits with 255 for every cause, so its messages must tell.
+"""Explains why an SSH login failed, from the messages that `ssh` has printed.
 
-Only a failure of the network is temporary. Every other one lasts until somebody acts.
+The exit code is no help, because it is 255 for every cause. Only a failure of the network is
+temporary. Every other one lasts until somebody acts.
 """
 
 from __future__ import annotations

@@ -39,7 +39,8 @@ NOT_KEPT: Final = "cannot be saved, because the SSH settings have UserKnownHosts
 
 log: Final = logging.getLogger("quorumvault.sftp")
 _unsaved: Final[dict[tuple[Path, str], str]] = {}
-"""The lines that could not be added, by file and host. They hold until the process ends."""
+"""The `known_hosts` lines that could not be saved, by file and host. They stay trusted until the
+process ends."""
 
 
 class Entry(NamedTuple):
@@ -71,7 +72,10 @@ def entries(files: Iterable[str | Path], name: str) -> list[Entry]:
 
 
 def authority(kind: str, blob: bytes, name: str) -> str | None:
-    """The key, in base64, that has signed a certificate, if that is valid for this host now."""
+    """Return the key that has signed a host certificate, in base64.
+
+    Returns None unless the certificate is valid now, and for this host.
+    """
     with contextlib.suppress(ValueError, InvalidSignature, UnsupportedAlgorithm):
         line = kind.encode() + b" " + base64.b64encode(blob)
         certificate = serialization.load_ssh_public_identity(line)
@@ -129,7 +133,10 @@ def remember(name: str, kind: str, key: str) -> None:
 
 
 def save(name: str) -> str:
-    """Write a host's key to `own_file`, if that is still to do; returns why it fails, or ""."""
+    """Write a host's key to `own_file` if it is not saved yet.
+
+    Returns the reason if that fails, and otherwise "".
+    """
     file = own_file()
     if not (line := _unsaved.get((file, name))):
         return ""

@@ -13,6 +13,7 @@ import io
 import os
 import re
 import socket
+import time
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -39,14 +40,16 @@ _UNUSABLE: Final = (*_BAD_KEY, OSError, paramiko.SSHException)
 
 
 class Login:
-    """One login; it serves paramiko as `transport_factory` and `auth_strategy`.
+    """One login, which also provides paramiko's `transport_factory` and `auth_strategy`.
 
-    `advice` ends a sentence about something that needs `ssh`, and says how to get it.
+    `advice` is appended to errors about features that need the `ssh` program, and says how to get
+    it. `call_s` is the time for which the connection may accept no bytes.
     """
 
     def __init__(
-        self, location: StorageUrl, host: str, options: dict[str, Any], advice: str
+        self, location: StorageUrl, host: str, options: dict[str, Any], advice: str, call_s: float
     ) -> None:
+        self._call_s = call_s
         self._location, self._options, self._advice = location, dict(options), advice
         files = ssh_config.config_files(self._options.pop("ssh_config", None))
         self._settings = ssh_config.look_up(host, files, advice)
@@ -109,12 +112,17 @@ class Login:
 
     def _transport(self, connection: socket.socket, **options: object) -> paramiko.Transport:
         """A transport that asks the server for a kind of host key that this device knows."""
-        transport = _Transport(connection, **options)
+        packetizer = partial(_Packetizer, limit_s=self._call_s)
+        transport = _Transport(connection, packetizer_class=packetizer, **options)
         transport.known = self._known + self._without_port
         return transport
 
     def _check_host_key(self, key: paramiko.PKey) -> str:
-        """Raise if the key is refused. If it will be forgotten, return why, and otherwise ""."""
+        """Check the server's host key, and raise StorageDenied if it is not trusted.
+
+        If an accepted key cannot be remembered for later logins, return the reason. Otherwise
+        return "".
+        """
         entries, blob = self._known + self._without_port, key.public_blob
         signer = blob and ssh_host_keys.authority(blob.key_type, blob.key_blob, self._principal)
         own = key.get_base64()
@@ -194,7 +202,7 @@ class Login:
             attempt = next(left, None)
 
     def _keys(self) -> Generator[paramiko.PKey, None, None]:
-        """The named keys, then those of the agent, then the default ones."""
+        """Yield the keys to try: those that the user named, the SSH agent's, then the defaults."""
         configured = (each.removesuffix(".pub") for each in self._paths("identityfile"))
         named = [*self._options["key_filename"], *configured]
         if isinstance(given := self._options.get("pkey"), paramiko.PKey):
@@ -217,7 +225,7 @@ class Login:
         return paramiko.Agent() if path == "SSH_AUTH_SOCK" else _AgentAt(path)
 
     def _read_key(self, file: str) -> Iterator[paramiko.PKey]:
-        """The key of a file, first with the certificate beside it."""
+        """Yield the private key in a file, first with each of its certificates, and then alone."""
         passphrase = self._options.get("passphrase", self._options.get("password"))
         try:
             key = _private_key(Path(file).read_bytes(), passphrase)
@@ -243,7 +251,10 @@ class Login:
 
 
 def _decoded(key_files: list[str]) -> Iterator[bytes]:
-    """The bytes in key files and their `.pub`. Even a locked one has the public key in plain."""
+    """Yield the base64-decoded contents of these key files and of their `.pub` files.
+
+    Even a file with a passphrase contains the public key unencrypted.
+    """
     for file in (Path(each + suffix) for each in key_files for suffix in ("", ".pub")):
         with contextlib.suppress(OSError, ValueError, IndexError):
             text = file.read_bytes()
@@ -299,13 +310,42 @@ def _start_sftp(transport: paramiko.Transport, url: str) -> paramiko.SFTPClient:
         raise
 
 
+class _Packetizer(paramiko.Packetizer):  # type: ignore[misc] # paramiko has no types
+    """Limits the wait for room in the socket's buffer, for which paramiko would wait for ever."""
+
+    def __init__(self, connection: socket.socket, limit_s: float) -> None:
+        super().__init__(connection)
+        self._connection, self._limit_s = connection, limit_s
+
+    def write_all(self, out: bytes) -> None:
+        """Send a packet. As in paramiko, a broken connection raises EOFError."""
+        moved_at = time.monotonic()
+        while out:
+            try:
+                out, moved_at = out[self._connection.send(out) :], time.monotonic()
+            except TimeoutError:  # paramiko gives the socket a limit of 0.1 seconds
+                if self.closed or time.monotonic() - moved_at > self._limit_s:
+                    self.close()  # no other packet can follow a part of this one
+                    raise
+            except OSError:
+                break
+            else:
+                if self.closed:
+                    break
+        if out:
+            raise EOFError
+
+
 class _Transport(paramiko.Transport):  # type: ignore[misc] # paramiko has no types
     known: list[ssh_host_keys.Entry]
     _has_service = False
 
     @property
     def preferred_keys(self) -> list[str]:
-        """Known kinds of host key come first, and certificates do if an authority is known."""
+        """The host key algorithms, beginning with those for which this host's key is known.
+
+        Certificates come before plain keys only if a certificate authority is known.
+        """
         kinds = {each.kind for each in self.known if not each.marker}
         has_authority = any(each.marker == "cert-authority" for each in self.known)
 
@@ -319,7 +359,8 @@ class _Transport(paramiko.Transport):  # type: ignore[misc] # paramiko has no ty
     def _send_message(self, data: paramiko.Message) -> None:
         """Request the login service only once; servers written in Go hang up at a second request.
 
-        paramiko's `ServiceRequestingTransport` does that too, but waits for ever after a cut.
+        paramiko's `ServiceRequestingTransport` does that too, but waits for ever if the connection
+        breaks.
         """
         if not self.authenticated and data.asbytes()[0] == paramiko.common.MSG_SERVICE_REQUEST:
             if self._has_service:

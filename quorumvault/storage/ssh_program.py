@@ -1,6 +1,7 @@
 """Runs `ssh -s HOST sftp`, as `sftp` and restic do, and speaks SFTP over its input and output.
 
-`ssh` gets no terminal. It asks through `ASKPASS`, which passes each prompt to this module.
+`ssh` gets no terminal. To ask for a password, it runs the shell script `ASKPASS`, which passes each
+prompt to this module.
 """
 
 from __future__ import annotations
@@ -31,9 +32,10 @@ ASKPASS: Final = r"""#!/bin/sh
 printf '\0%s %s\n%s\0' "$PPID" "$(command -p ls -iL /dev/stdin 2>&-)" "$1" >&2 &&
     IFS= read -r answer <"$0.answers" && printf '%s\n' "$answer"
 """
-"""Asks for a password or a passphrase on its standard error, which a proxy may make non-blocking.
-So the answer comes through a FIFO, and is in no file, command line or environment. The script is
-here because bundlers would leave out a file."""
+"""The script through which `ssh` asks for a password or a passphrase. It writes the prompt to its
+standard error. A proxy may make that stream non-blocking, so the script reads the answer from a
+FIFO. The secret is thus in no file, command line or environment. The script is a string because
+tools such as PyInstaller would leave out a separate file."""
 MAX_OUTPUT_BYTES: Final = 16 << 10  # the end of what ssh has printed is kept
 EXIT_S: Final = 5.0  # for ssh and its proxy to end, after the connection has ended
 _PROMPT: Final = re.compile(rb"\0(?P<pid>\d+) +(?P<stdin>\d*).*\n(?P<text>[^\0]*)\0")
@@ -44,7 +46,10 @@ _NOT_PASSWORD: Final = re.compile(r"^Enter PIN|yes/no|(?i:(old|new|current) pass
 def log_in(
     location: StorageUrl, host: str, options: dict[str, Any], login_s: float
 ) -> paramiko.SFTPClient:
-    """Log in with `ssh`, which ends with the result. After NotWithSshError, nothing was sent."""
+    """Log in with the `ssh` program, which runs until the returned client is closed.
+
+    If NotWithSshError is raised, nothing has been sent to the server.
+    """
     program = ssh_command.find_ssh(host, options)
     # ssh has no time limit for the authentication, so one limit covers all steps.
     steps = ("timeout", "banner_timeout", "auth_timeout")
@@ -100,7 +105,7 @@ def _end(process: subprocess.Popen[bytes], listener: threading.Thread) -> None:
 
 
 class _Ssh:
-    """One process of `ssh`. It serves paramiko as the channel."""
+    """A running `ssh` process, which paramiko's SFTP client uses in place of an SSH channel."""
 
     def __init__(
         self, location: StorageUrl, command: Command, options: dict[str, Any], settings: list[str]

@@ -18,11 +18,14 @@ if TYPE_CHECKING:
 FOLDER_TRIES: Final = 5
 BUFFER_BYTES: Final = 64 << 10
 BLOCK_BYTES: Final = 4 << 20  # read or written at once
+MAX_SINGLE_BYTES: Final = 32 << 20  # larger objects are uploaded in parts
 PART_BYTES: Final = 8 << 20  # one part of a multipart upload; S3 requires at least 5 MiB
+DELETE_THREADS: Final = 4
+LIST_THREADS: Final = 8
 FOLDERS_AT_ONCE: Final = 64  # each takes one of the server's file descriptors
 
 Listing: TypeAlias = list[tuple[str, bool, int]]
-"""Name, whether it is a folder, and size of all that a folder contains."""
+"""(name, is_folder, size) for each entry of a folder."""
 
 
 def walk_folders(
@@ -33,7 +36,8 @@ def walk_folders(
 ) -> Iterator[tuple[str, int]]:
     """Name and size of every file under `folder` whose path there begins with `start`.
 
-    `entries_of_many` lists several folders at once. `entries` lists those that it leaves out.
+    `entries_of_many` lists several folders at once. Any folder that is missing from its result is
+    listed with `entries`.
     """
 
     def walk(listing: Listing) -> Iterator[tuple[str, int]]:
@@ -50,6 +54,32 @@ def walk_folders(
     yield from walk([each for each in top if each[0].rpartition("/")[2].startswith(start)])
 
 
+class MemoryFile:
+    """Bytes as a file for reading. Unlike `io.BytesIO`, it copies nothing."""
+
+    def __init__(self, data: bytes | bytearray | memoryview) -> None:
+        self._data = memoryview(data)
+        self._position = 0
+
+    def __len__(self) -> int:
+        return len(self._data)
+
+    def read(self, size: int = -1) -> memoryview:
+        """The next bytes."""
+        block = self._data[self._position :][: size if size >= 0 else None]
+        self._position += len(block)
+        return block
+
+    def tell(self) -> int:
+        """The position of the next read."""
+        return self._position
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        """Set the position of the next read."""
+        self._position = offset + (0, self._position, len(self))[whence]
+        return self._position
+
+
 def read_exactly(file: BinaryIO, size: int) -> bytes:
     """Read `size` bytes; raises TooShortError if there are fewer."""
     data = file.read(size)
@@ -58,17 +88,17 @@ def read_exactly(file: BinaryIO, size: int) -> bytes:
     return data
 
 
-def read_blocks(file: BinaryIO, size: int) -> Iterator[bytes]:
+def read_blocks(file: BinaryIO, size: int, block_bytes: int) -> Iterator[bytes]:
     """The next `size` bytes of a file, block by block."""
-    for start in range(0, size, BLOCK_BYTES):
-        yield read_exactly(file, min(size - start, BLOCK_BYTES))
+    for start in range(0, size, block_bytes):
+        yield read_exactly(file, min(size - start, block_bytes))
 
 
 def upload(fs: AbstractFileSystem, path: str, file: BinaryIO, size: int) -> None:
     """Upload in parts; a failed upload is discarded, not completed."""
     target = fs.open(path, "wb", block_size=PART_BYTES)
     try:
-        for block in read_blocks(file, size):
+        for block in read_blocks(file, size, BLOCK_BYTES):
             target.write(block)
     except BaseException:
         with contextlib.suppress(Exception):  # not every package can; report the first error
@@ -80,7 +110,7 @@ def upload(fs: AbstractFileSystem, path: str, file: BinaryIO, size: int) -> None
 
 
 def open_blocks(name: str, size: int, read: Callable[[int, int], bytes]) -> BinaryIO:
-    """A remote object as a stream; `read` requests the bytes from a start to an end."""
+    """Open a remote object as a stream. `read(start, end)` fetches a range of its bytes."""
     return io.BufferedReader(_Blocks(name, size, read), BUFFER_BYTES)
 
 

@@ -41,7 +41,7 @@ _SYNONYMS: Final = {"s3a": "s3", "gcs": "gs", "abfs": "az", "abfss": "az", "ssh"
 _USUAL_PORTS: Final = {"sftp": ":22", "smb": ":445", "ftp": ":21"}
 _HOSTS: Final = frozenset(_USUAL_PORTS)  # their URLs begin with a host, not with a bucket
 _PLACE_OPTIONS: Final = ("endpoint_url", "account_name")
-"""Options that choose another storage, unlike credentials or time limits."""
+"""The options that determine which storage a URL refers to, unlike credentials or time limits."""
 _SWITCHES: Final = frozenset({
     "plain_http", "retry", "trust_env", "follow_redirects", "anon", "use_ssl", "requester_pays",
     "version_aware", "allow_agent", "look_for_keys", "compress", "tls", "encrypt",
@@ -55,7 +55,7 @@ def is_name(name: str) -> bool:
 
 
 def check_name(name: str) -> str:
-    """The name unchanged; ValueError for an invalid one, which is a mistake of the caller."""
+    """Return the object name if it is valid, and otherwise raise ValueError."""
     if not is_name(name):
         raise ValueError("not a valid object name")
     return name
@@ -147,7 +147,7 @@ def parse_url(url: str, options: Mapping[str, object] | None = None) -> StorageU
 
 
 def describe_url(url: str) -> StorageUrl:
-    """Parse a URL without its options, to show it; never to connect."""
+    """Parse a URL without its options. The result is only for display, not for connecting."""
     is_dav = "://" in url and url.partition("://")[0].lower() in _DAV
     return parse_url(url, {"plain_http": True} if is_dav else None)
 

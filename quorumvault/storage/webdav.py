@@ -5,12 +5,13 @@ The path of a folder always ends with a slash: otherwise Apache redirects, and n
 
 from __future__ import annotations
 
+import io
 import re
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from quorumvault.storage.failures import classify, is_limit
 from quorumvault.storage.remote import RemoteStore
-from quorumvault.storage.transfers import read_blocks
+from quorumvault.storage.transfers import BUFFER_BYTES, read_blocks
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -64,14 +65,14 @@ class _ServerError(Exception):
 
 
 class _Body:
-    """The next bytes of a file, which can be sent again after a Digest challenge."""
+    """A request body that is read from a file, and can be sent again after a Digest challenge."""
 
     def __init__(self, file: BinaryIO, size: int) -> None:
         self._file, self._start, self._size = file, file.tell(), size
 
     def __iter__(self) -> Iterator[bytes]:
         self._file.seek(self._start)
-        return read_blocks(self._file, self._size)
+        return read_blocks(self._file, self._size, BUFFER_BYTES)  # httpx copies each block
 
 
 def _properties(fs: AbstractFileSystem, path: str, depth: int) -> list[dict[str, object]]:
@@ -104,17 +105,17 @@ def _request(
         if response.is_error:
             start, end = 0, _MAX_ERROR_BYTES
         position = start if response.status_code == 206 else 0  # a server may ignore the range
-        parts = []
+        body = io.BytesIO()  # to join a list of parts would take twice the memory
         for part in response.iter_bytes():
-            parts.append(part[max(start - position, 0) : end - position])
+            body.write(part[max(start - position, 0) : end - position])
             position += len(part)
             if position > end:
                 break
     if response.is_error:
-        error = _ServerError(response.status_code, b"".join(parts))
+        error = _ServerError(response.status_code, body.getvalue())
         if str(error) and is_limit(error):
             raise error
     response.raise_for_status()  # only now: an unread body would cost the connection
     if method == "PROPFIND" and response.status_code != 207:
         raise ConnectionError("its answer is not a WebDAV listing, but perhaps a login page")
-    return b"".join(parts)
+    return body.getvalue()

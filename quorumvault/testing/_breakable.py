@@ -1,4 +1,4 @@
-"""What a test can do to a vault that takes faults: the same for processes and for containers."""
+"""The methods with which a test injects faults, into processes and containers alike."""
 
 from __future__ import annotations
 
@@ -21,14 +21,17 @@ if TYPE_CHECKING:
 
 
 class Load:
-    """What `with vault.load() as load:` gives."""
+    """Simulated users who call the vault during a `with vault.load()` block, and their report."""
 
     def __init__(self) -> None:
         self._report: LoadReport | None = None
 
     @property
     def report(self) -> LoadReport:
-        """What the load has shown. It exists after the block, even if a rule was broken."""
+        """The results of the users' calls, and the rules that the vault has broken.
+
+        The report exists once the `with` block has ended, even if a rule was broken.
+        """
         if self._report is None:
             raise DemoError(
                 "a load has its report only after its block has ended without an exception",
@@ -38,7 +41,7 @@ class Load:
 
 
 class BreakableVault(RunningVault):
-    """The methods that `LocalVault` and `ComposeVault` share.
+    """A vault into which a test injects faults: the base of `LocalVault` and `ComposeVault`.
 
     Each method that injects a fault returns when the fault is in force. It raises `DemoError` if
     the fault is unknown or impossible here, or if it fails.
@@ -137,7 +140,7 @@ class BreakableVault(RunningVault):
 
     @contextmanager
     def load(self) -> Iterator[Load]:
-        """Let other users call the vault during the block, and check all their answers.
+        """Let other users call the vault during the `with` block, and check all their answers.
 
         At the end of the block, it keeps each fault that is still in force until the fault has
         lasted 5 s and a call has met it, for at most 10 s. Then it heals the vault, and waits until
@@ -146,7 +149,6 @@ class BreakableVault(RunningVault):
 
         Raises:
             RuleBroken: the report, which names each rule that the vault has broken.
-
         """
         load = Load()
         with _demo_control.conversation(self.connection_file, "load") as demo:

@@ -1,4 +1,7 @@
-"""The fixtures for pytest. Tests with the same options share one demo, one after the other."""
+"""The pytest fixtures that give a test a vault.
+
+Tests with the same options share one local vault, one after the other.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class _Shared:
-    """The one demo of `local_vault` that runs at a time."""
+    """Holds the vault that tests share through `local_vault`. Only one runs at a time."""
 
     def __init__(self) -> None:
         self.vault: LocalVault | None = None
@@ -80,7 +83,10 @@ def _evidence(vault: BreakableVault) -> str:
 
 
 def _session_vault_of(request: pytest.FixtureRequest) -> RunningVault | None:
-    """The session's vault, if the test uses it. A project's own fixture may have the same name."""
+    """Return the vault of our fixture `session_vault` if the test uses it, or else None.
+
+    A project's own fixture may have the same name, so the name alone does not tell.
+    """
     ours = request.config.stash.get(_SESSION_VAULT, None)
     is_used = ours is not None and "session_vault" in request.fixturenames
     return ours if is_used and request.getfixturevalue("session_vault") is ours else None
@@ -130,7 +136,10 @@ def local_vault(
 
 @pytest.fixture
 def compose_vault(request: pytest.FixtureRequest) -> Iterator[ComposeVault]:
-    """The Compose stack of $QUORUMVAULT_COMPOSE, which the test may break. It is healed after."""
+    """The Compose stack of $QUORUMVAULT_COMPOSE, which the test may break.
+
+    The stack is healed after the test.
+    """
     __tracebackhide__ = True
     with ComposeVault() as vault, _in_use(request, "Compose stack", vault):
         yield vault
@@ -138,7 +147,7 @@ def compose_vault(request: pytest.FixtureRequest) -> Iterator[ComposeVault]:
 
 @pytest.fixture(scope="session")
 def session_vault_options() -> dict[str, Any]:
-    """The arguments of the `LocalVault` of `session_vault`. Override this fixture."""
+    """The arguments with which `session_vault` starts a `LocalVault`. Override this fixture."""
     return {}
 
 
@@ -156,7 +165,7 @@ def session_vault(
 
 @pytest.fixture(autouse=True)
 def _quorumvault_heal_session_vault(request: pytest.FixtureRequest) -> Iterator[None]:
-    """End a test's faults in the session's vault, whose clients and accounts stay."""
+    """After each test, end its faults in the session's vault. Clients and accounts are kept."""
     vault = _session_vault_of(request)
     if not isinstance(vault, BreakableVault):
         yield
@@ -170,9 +179,9 @@ def _quorumvault_heal_session_vault(request: pytest.FixtureRequest) -> Iterator[
 
 @pytest.fixture
 def running_vault(request: pytest.FixtureRequest) -> Iterator[RunningVault]:
-    """New accounts for a test without faults.
+    """A vault with new accounts, for a test that injects no faults.
 
-    They are in `session_vault` if the test uses that, or else in the vault of
+    The accounts are in `session_vault` if the test uses that, or else in the vault of
     $QUORUMVAULT_CONNECTION, or else in `local_vault`.
     """
     shared = _session_vault_of(request)

@@ -51,6 +51,11 @@ class RunningVault:
         """Return the account that this name stands for until the next `reset`."""
         return f"{name}-{self._suffix}"
 
+    def token(self, name: str, *, auth_time: float | None = None) -> str:
+        """Return a ten-minute token of this user, who signed in at that Unix time, or else now."""
+        account, seconds = self.account(name), None if auth_time is None else int(auth_time)
+        return connection.load(self.connection_file, account).token(account, auth_time=seconds)
+
     def client(self, name: str, *, node: int | None = None, **options: Any) -> Vault:
         """Return a new phone of this user. With `node`, the phone asks only that node.
 

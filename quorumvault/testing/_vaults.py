@@ -1,4 +1,4 @@
-"""The vaults that a test may break. Each runs the program `quorumvault`, and commands it."""
+"""The vaults that a test may break. Each starts and controls the program `quorumvault`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,11 @@ if TYPE_CHECKING:
 COMMAND_VARIABLE: Final = "QUORUMVAULT_COMMAND"
 COMPOSE_VARIABLE: Final = "QUORUMVAULT_COMPOSE"
 _UNTIL_STDIN_CLOSES: Final = 'echo "$QUORUMVAULT_CONNECTION"; exec cat'
-"""So the demo also ends, and cleans up, if the test's process is killed."""
+"""The shell command that the demo runs.
+
+It prints the connection file's path, and waits until its standard input closes. So the demo also
+ends, and cleans up, if the test's process is killed.
+"""
 
 
 class LocalVault(BreakableVault):
@@ -36,8 +40,13 @@ class LocalVault(BreakableVault):
         workers: the processes of each node, as one number or as five.
         limit: the guesses of each account.
         grace_s: the seconds from an account's last guess until it is locked.
-        wan: the distances between the nodes. With "none", there are no network faults.
+        undo_s: the seconds for which a deletion can be undone; by default a week.
+        wan: the simulated network delays between the nodes. With "none", there are no network
+            faults.
         faults: the faults that need a preparation, such as "power-cut".
+        sign_in_limits: whether the tenant limits the guesses of each sign-in, as in a real vault.
+            The vault then refuses `load`.
+        webhook: the URL to which the vault sends the tenant's events.
 
     """
 
@@ -48,21 +57,46 @@ class LocalVault(BreakableVault):
         workers: int | Sequence[int] = 1,
         limit: int = 10,
         grace_s: int = 5,
+        undo_s: int | None = None,
         wan: Literal["lan", "europe", "world", "none"] = "lan",
         faults: Iterable[str] = (),
+        sign_in_limits: bool = False,
+        webhook: str | None = None,
     ) -> None:
         options = {
             "shards": shards,
             "workers": workers if isinstance(workers, int) else ",".join(map(str, workers)),
             "limit": limit,
             "grace": grace_s,
+            **({} if undo_s is None else {"undo-period": undo_s}),
             "wan": wan,
             "faults": faults if isinstance(faults, str) else ",".join(faults),
+            **({} if webhook is None else {"webhook": webhook}),
             "exec": _UNTIL_STDIN_CLOSES,
         }
         words = ["demo", "--witness", *(f"--{k}={v}" for k, v in options.items())]
+        if sign_in_limits:
+            words.append("--sign-in-limits")
         self._program, path = _start(words, "the demo did not start", "failed")
         super().__init__(path)
+
+    @property
+    def webhook_secret(self) -> str:
+        """The secret for `verify_webhook`, if the vault has a `webhook`."""
+        return self._secret(_demo_control.WEBHOOK_SECRET_FILE)
+
+    @property
+    def events_token(self) -> str:
+        """The token for an `EventReader`, if the vault has a `webhook`."""
+        return self._secret(_demo_control.EVENTS_TOKEN_FILE)
+
+    def _secret(self, name: str) -> str:
+        try:
+            return (self.connection_file.parent / name).read_text().strip()
+        except FileNotFoundError:
+            raise DemoError(
+                "only a running vault with a webhook has this secret: pass webhook=URL", "refused"
+            ) from None
 
     def close(self) -> None:
         """Close all clients, stop the nodes, and delete their files."""
@@ -117,7 +151,10 @@ class ComposeVault(BreakableVault):
 
 
 def _start(words: Sequence[str], failure: str, outcome: Outcome) -> tuple[ExitStack, str]:
-    """Start the program. Returns what ends it, and the line that it prints when it is ready."""
+    """Start the program, and wait until it prints the line which says that it is ready.
+
+    Return an ExitStack that ends the program, and that line.
+    """
     with ExitStack() as undo:
         said = undo.enter_context(tempfile.TemporaryFile())
         program = subprocess.Popen(
@@ -139,7 +176,11 @@ def _start(words: Sequence[str], failure: str, outcome: Outcome) -> tuple[ExitSt
 
 
 def _command() -> str:
-    """The program beside this Python comes first, because its environment may not be active."""
+    """Return the path of the program `quorumvault`.
+
+    The folder of this Python is searched before PATH, because its virtual environment may not be
+    active.
+    """
     if sys.platform != "linux":
         raise DemoError(
             "a vault that takes faults needs Linux; elsewhere, use a vault that is already running"

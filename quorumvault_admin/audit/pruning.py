@@ -34,12 +34,12 @@ class Pruning:
         clocks = NodeClocks.of(client.statuses())
         self._correction_s = clocks.correction_s
         self._ahead_s: dict[int, float] = {}
-        """The offset of each node whose clock is wrong."""
+        """How many seconds each node's clock is ahead, for the nodes whose clocks are wrong."""
         if self._correction_s:
             clock.warn(f"{clocks.contradiction()}: set it")
 
     def prune(self, node: int) -> Pruned:
-        """Prune one node's trail, in as many calls as it takes, and let it sign the result."""
+        """Prune one node's trail, in as many calls as needed, and have the node sign the trail."""
         self._check_clock(node)
         body, removed = msgspec.json.encode({"before": self._before}), 0
         while True:
@@ -50,7 +50,11 @@ class Pruning:
                 return msgspec.structs.replace(last, removed=removed)
 
     def confirm(self, node: int, done: Pruned) -> None:
-        """Fail if old lines are left. The trail is read unless the node's answer rules that out."""
+        """Fail if the node's trail still has lines from before the date given to `audit prune`.
+
+        The node's trail is read for this check, unless the node's answer shows that no such line is
+        left.
+        """
         before, now = self._before, dt.datetime.fromtimestamp(self._now(), dt.UTC)
         self._confirm_fast_node(node, done)
         ends = self._dates(node, (done.oldest, done.earliest))
@@ -69,7 +73,10 @@ class Pruning:
             )
 
     def _confirm_fast_node(self, node: int, done: Pruned) -> None:
-        """The lines of a node whose clock is fast may be older than their dates say."""
+        """Fail if a node whose clock is fast may still have lines from before the date.
+
+        Such a node's lines may be older than their dates say.
+        """
         if (ahead_s := self._ahead_s.get(node, 0.0)) <= 0 or self._clock.trusted:
             return
         by_its_clock = self._before.timestamp() + ahead_s
@@ -84,9 +91,10 @@ class Pruning:
         return time.time() + self._correction_s
 
     def _check_clock(self, node: int) -> None:
-        """Refuse a node that would remove recent lines.
+        """Refuse to prune a node whose wrong clock would make it remove recent lines.
 
-        A slow node takes them for misdated ones, and a fast node accepts a date in the future.
+        A node with a slow clock treats recent lines as wrongly dated. A node with a fast clock
+        accepts a date that is really in the future.
         """
         status = self._client.ask(node, "GET", "/v1/status", StatusReport)
         if status.clock_s is None or abs(ahead_s := status.clock_s - self._now()) <= TOLERANCE_S:
@@ -115,9 +123,12 @@ def left_over(
 ) -> tuple[int, dt.datetime]:
     """Return how many lines at a trail's start may be older than `before`, and their latest date.
 
-    A line is no younger than any line after it, whatever its date says. So if the first line is
-    dated well after a later one, its age is unknown. The latest date ignores the future, as a node
-    does when it prunes.
+    `dates` has the date of each audit line, in the order of the trail.
+
+    Lines are written in order, so a line is at least as old as every line after it, whatever its
+    date says. If the first line is dated well after a later one, its real age is therefore unknown.
+    Dates in the future do not count for the latest date, because a node also ignores them when it
+    prunes.
     """
     count, latest, running, first = 0, before, before, None
     for number, date in enumerate(dates, 1):

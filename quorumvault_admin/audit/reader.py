@@ -1,24 +1,29 @@
-"""Reads audit trails from files or from the running nodes, and verifies them."""
+"""Reads, searches and verifies the audit trails in files or on the running nodes."""
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from itertools import islice
 from typing import TYPE_CHECKING
 
-from node.audit.lines import parse_line
+from node.audit.lines import MAX_TEXT, parse_line
+from node.monitoring.untrusted import cut
 from quorumvault_admin.audit import sources
+from quorumvault_admin.audit.files import oldest_first, read_file
 from quorumvault_admin.audit.verify import Chain, Finding, Verifier
 from quorumvault_admin.client import AdminClient
-from quorumvault_admin.errors import AdminError, InvalidInputError
+from quorumvault_admin.errors import AdminError, InvalidInputError, NotFoundError
 from quorumvault_engines.inputs.keys import read_certificates
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
     from pathlib import Path
 
     from cryptography import x509
 
     from node.audit.lines import Line
+    from node.audit.search import Search
 
 
 class Reader:
@@ -59,16 +64,49 @@ class Reader:
     def rows(self, after: int = 0) -> Iterator[tuple[str, bytes]]:
         """Yield (place, line) for each audit line; the place is FILE:NUMBER or a node's URL."""
         for path in self._files:
-            yield from sources.read_file(path)
+            yield from read_file(path)
         if self._client is not None and not self._files:
             for node in self.nodes:
-                with self._asking(node):
-                    for data in sources.read_node(self._client, node, after):
+                with self._asking(node), self._client.keeping_connection(node):
+                    for data in sources.read_node(self._client, node, after, self._report):
                         yield self._client.nodes[node].admin, data
 
-    def lines(self) -> Iterator[Line]:
-        """Yield the lines of all trails."""
-        for place, data in self.rows():
+    def search(self, search: Search, last: int) -> Iterator[Line]:
+        """Yield at least the newest `last` matching lines of each trail, or all if `last` is 0.
+
+        The result also has the lines that show where each trail begins and where it has lost lines.
+        It may include lines that do not match, and is not sorted. All nodes are asked at the same
+        time.
+        """
+        if self._client is None or self._files:
+            yield from self._parsed(self.rows())
+            return
+        with ThreadPoolExecutor(len(self.nodes)) as threads, ExitStack() as connections:
+            for node in self.nodes:
+                connections.enter_context(self._client.keeping_connection(node))
+            searches = [self._search_node(self._client, node, search, last) for node in self.nodes]
+            while any(found := list(threads.map(_next_lines, searches))):
+                yield from (line for lines in found for line in lines)
+
+    def _search_node(
+        self, client: AdminClient, node: int, search: Search, last: int
+    ) -> Iterator[Line]:
+        with self._asking(node):
+            first, problem = None, ""
+            try:
+                for page in sources.search_node(client, node, search, last):
+                    yield from page.lines
+                    first, problem = page.first, problem or page.problem
+            except NotFoundError:  # A node of 0.10.0 cannot search.
+                place = client.nodes[node].admin
+                yield from self._parsed((place, data) for data in sources.read_node(client, node))
+            if first is not None:
+                yield first
+            if problem:
+                self._report(f"{client.label(node)}: {cut(problem, MAX_TEXT)}")
+
+    def _parsed(self, rows: Iterable[tuple[str, bytes]]) -> Iterator[Line]:
+        for place, data in rows:
             if line := parse_line(data):
                 yield line
             else:
@@ -77,6 +115,7 @@ class Reader:
     def verify(self, authority_files: Sequence[Path]) -> tuple[list[Chain], list[Finding]]:
         """Check all lines. Return the trails that were read, and the findings."""
         verifier = Verifier(self.authorities(authority_files))
+        self._files = oldest_first(self._files)
         for place, data in self.rows():
             verifier.add(place, data)
         if not verifier.chains:
@@ -107,3 +146,7 @@ class Reader:
         except AdminError as error:
             self._report(str(error))
             self.unanswered[node] = error
+
+
+def _next_lines(lines: Iterator[Line]) -> list[Line]:
+    return list(islice(lines, sources.PAGE_LINES))

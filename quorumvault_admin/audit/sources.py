@@ -1,47 +1,38 @@
-"""Reads the lines of audit trails from files and from running nodes."""
+"""Reads and searches the audit trails of running nodes."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
+from urllib.parse import urlencode
 
+import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
+from node.audit.acts import HISTORY_PATH, SEARCH_PATH
 from node.audit.lines import Line, parse_line
+from node.audit.search import MAX_LINES, Page
 from quorumvault_admin.client import NodeDiskError
-from quorumvault_admin.errors import AdminError, InvalidInputError
-from quorumvault_engines.inputs.files import MARK, open_text
+from quorumvault_admin.errors import AdminError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
+    from collections.abc import Callable, Iterator
 
+    from node.audit.search import Search
     from quorumvault_admin.client import AdminClient
 
 PAGE_LINES: Final = 400
 """Lines per request. Even this many of the longest lines fit into one HTTP answer."""
 PAGE_S: Final = 600.0
-"""Enough for a page at 2 kB/s. Without a limit, a faulty node could send for ever."""
-MAX_LINE: Final = 1 << 16
+"""The time limit for fetching one page, which is enough at 2 kB/s. Without a limit, a faulty node
+could keep sending for ever."""
+EXTRA_LINES: Final = 20
+"""A search for the newest N lines asks for this many extra lines, which usually saves a second
+request."""
 
 
 class _Signed(Struct):
     seq: int
-
-
-def read_file(path: Path) -> Iterator[tuple[str, bytes]]:
-    """Yield `FILE:NUMBER` and each line, without any text before the JSON (a syslog header)."""
-    try:
-        with path.open("rb") as file, open_text(file, "replace") as text:
-            for number, row in enumerate(iter(lambda: text.readline(MAX_LINE), ""), 1):
-                if len(row) == MAX_LINE:
-                    raise InvalidInputError(f"{path}:{number} is too long for an audit line")
-                if row.lstrip(MARK).strip():
-                    yield f"{path}:{number}", row[max(0, row.find("{")) :].strip().encode()
-    except OSError as error:
-        raise InvalidInputError(
-            f"{path} cannot be read ({error.strerror}): give a file of 'quorumvault audit export'"
-            " or of a sink"
-        ) from error
 
 
 def read_page(client: AdminClient, node: int, after: int) -> list[bytes]:
@@ -60,14 +51,26 @@ def checkpoint(client: AdminClient, node: int) -> int:
     return client.ask(node, "POST", "/v1/audit/checkpoint", _Signed).seq
 
 
-def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]:
-    """Ask a node to add a signed checkpoint to its trail, and yield the lines up to it."""
-    try:
-        end = checkpoint(client, node)
-    except NodeDiskError:  # a node with a full disk cannot sign, but it can still be read
-        end = None
+def read_node(
+    client: AdminClient, node: int, after: int = 0, warn: Callable[[str], object] = lambda _: None
+) -> Iterator[bytes]:
+    """Ask a node to add a signed checkpoint to its trail, and yield the lines up to it.
+
+    If the node prunes lines before they are read, the end moves to a new checkpoint, so that it
+    includes the signed line which records that pruning.
+    """
+    end = first_end = _end(client, node)
     while page := read_page(client, node, after):
         before = after
+        if (first := parse_line(page[0])) and first.seq > after + 1:
+            if first_end and after >= first_end and end != first_end:
+                raise AdminError(
+                    f"{client.label(node)} prunes its trail faster than it is read, so this copy"
+                    " is useless: repeat the command with a faster link or output"
+                )
+            if after:
+                warn(f"{client.label(node)} no longer has lines {after + 1} to {first.seq - 1}")
+            end = _end(client, node)
         for data in page:
             yield data
             if line := parse_line(data):
@@ -78,3 +81,46 @@ def read_node(client: AdminClient, node: int, after: int = 0) -> Iterator[bytes]
             raise AdminError(
                 f"{client.label(node)}: its audit trail is damaged after line {before}"
             )
+
+
+def _end(client: AdminClient, node: int) -> int | None:
+    try:
+        return checkpoint(client, node)
+    except NodeDiskError:  # a node with a full disk cannot sign, but it can still be read
+        return None
+
+
+def search_node(client: AdminClient, node: int, search: Search, last: int) -> Iterator[Page]:
+    """Search a node's trail from its end, and yield each page of results.
+
+    The search stops once it has the newest `last` matching lines. If `last` is 0, it reads all
+    pages.
+
+    Raises:
+        NotFoundError: the node's release does not support searching.
+
+    """
+    limit = min(PAGE_LINES, last + EXTRA_LINES) if last else PAGE_LINES
+    search, dates = replace(search, limit=MAX_LINES if search.brief else limit), list[str]()
+    path = SEARCH_PATH if search.account is None else HISTORY_PATH
+    while True:
+        query = urlencode(msgspec.to_builtins(search), doseq=True)
+        data = client.fetch(node, "GET", f"{path}?{query}", total_s=PAGE_S)
+        try:
+            page = msgspec.json.decode(data, type=Page)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise AdminError(f"{client.label(node)} answers a search with bad JSON") from error
+        if 0 < search.before <= page.before:
+            raise AdminError(f"{client.label(node)} makes no progress in its search")
+        yield page
+        if not page.before:
+            return
+        if last and page.lines:
+            # Events are logged with a delay, and shard by shard, so they are not in time order.
+            # But no event is newer than the line that records it.
+            dates = sorted([*dates, *(x.date for x in page.lines if search.matches(x))])[
+                -last - 1 :
+            ]
+            if len(dates) > last and page.lines[-1].time < dates[0]:
+                return
+        search = replace(search, before=page.before)

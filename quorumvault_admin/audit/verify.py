@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 from cluster.transport.certificates import CertificateError
 from node.audit import checkpoints
 from node.audit.lines import DIRECTORY_NODE, FIRST_PREV, Line, hash_matches, parse_line
+from quorumvault_admin.errors import InvalidInputError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -65,7 +66,7 @@ class Chain:
     file: str = ""
     """The file from which a line of this trail was last read."""
     holes: dict[int, str] = field(default_factory=dict)
-    """Describes each range of lines that is missing between two files, by its last line number."""
+    """Describes each range of lines that is missing, by its last line number."""
     unsigned_prunings: set[int] = field(default_factory=set)
     signed_prunings: set[int] = field(default_factory=set)
     """The last line number of each pruning that a valid checkpoint covers."""
@@ -84,7 +85,10 @@ class Chain:
         return self.resumed or self.first.seq
 
     def covered(self, shard: int) -> Iterator[tuple[int, int]]:
-        """Yield (start, end] for each range of log indices whose events are all in this trail."""
+        """Yield each range of a shard's Raft log for which this audit trail has all events.
+
+        A range (start, end) excludes `start` and includes `end`.
+        """
         start, end = 0, self.through[shard] if 0 <= shard < len(self.through) else 0
         for after, index in sorted(self.gaps.get(shard, [])):
             yield start, min(after, end)
@@ -93,7 +97,10 @@ class Chain:
 
 
 class Verifier:
-    """Call `add` with every line in the order of its file, then `finish`."""
+    """Checks the hashes, order and signatures of audit lines, and collects the findings.
+
+    Call `add` with every line in the order of its file, and then call `finish`.
+    """
 
     def __init__(self, authorities: Sequence[x509.Certificate]) -> None:
         self._authorities = authorities
@@ -111,15 +118,22 @@ class Verifier:
             self.chains[line.life, line.node] = Chain(line, before)
         chain = self.chains[line.life, line.node]
         file = place.rpartition(":")[0]
-        if file != chain.file and line.seq > chain.last.seq + 1 and hash_matches(data):
+        if file != chain.file and line.seq < chain.first.seq and hash_matches(data):
+            raise InvalidInputError(
+                f"{file} has older lines of {chain.name} than {chain.file}: give the oldest first"
+            )
+        if line.seq > chain.last.seq + 1 and hash_matches(data):
             self._skip_to(chain, line, place)
         chain.file = file
         for level, text in self._check(chain, line, data):
             self._findings.append(Finding(level, f"{place}: {chain.name}: {text}"))
 
     def _skip_to(self, chain: Chain, line: Line, place: str) -> None:
-        """Continue after a hole between two files, which a later line may explain."""
-        self._findings += _unsigned_end(chain)  # No later signature covers the earlier file.
+        """Record that lines are missing before `line`, and continue the check from there.
+
+        A later line may show that the missing lines were pruned.
+        """
+        self._findings += _unsigned_end(chain)  # No later signature covers the earlier lines.
         chain.holes[line.seq - 1] = f"{place}: {chain.name}: {_link_error(chain.last, line)}"
         chain.unsigned_prunings.clear()
         chain.last, chain.resumed = Line(kind="", seq=line.seq - 1, hash=line.prev), line.seq
@@ -169,7 +183,10 @@ class Verifier:
                 chain.incarnation = incarnation
 
     def compare(self, chain: Chain, own: Sequence[Line]) -> None:
-        """Compare the last line of a chain with the node's own lines from that line number on."""
+        """Check the end of a copied trail against the node's own trail.
+
+        `own` has the node's lines, beginning at the number of the copy's last line.
+        """
         last = chain.last
         if not own or (own[0].seq == last.seq and own[0].hash != last.hash):
             text = f"{chain.name}: the node's own trail does not have this line {last.seq}"

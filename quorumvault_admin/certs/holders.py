@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from cluster.membership.cluster_file import ClusterFile, NodeEntry
-    from cluster.transport.certificates import Authority, Issued
+    from cluster.transport.certificates import Authority, Issued, OperatorIdentity
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -86,14 +86,14 @@ def of_node(cluster: ClusterFile, node: int, cert: Path, key: Path) -> Holder:
     )
 
 
-def of_operator(cluster_id: UUID, name: str, cert: Path, key: Path) -> Holder:
-    """Return the holder for the operator with this name."""
+def of_operator(cluster_id: UUID, operator: OperatorIdentity, cert: Path, key: Path) -> Holder:
+    """Return the holder for an operator."""
     return Holder(
-        name=f"operator-{name}",
-        uri=certificates.operator_uri(cluster_id, name),
+        name=f"operator-{operator.name}",
+        uri=certificates.operator_uri(cluster_id, operator.name, operator.role),
         cert=cert,
         key=key,
-        issue=lambda authority, days: issue_for_operator(authority, cluster_id, name, days),
+        issue=lambda authority, days: issue_for_operator(authority, cluster_id, operator, days),
     )
 
 
@@ -113,8 +113,8 @@ def in_directory(
     ]
     if node is None:
         cert, key = key_pair.files(folder or directory / "operator")
-        name = key_pair.operator_name(cert, cluster.cluster_id, operator)
-        found.append(of_operator(cluster.cluster_id, name, cert, key))
+        identity = key_pair.operator_of(cert, cluster.cluster_id, operator)
+        found.append(of_operator(cluster.cluster_id, identity, cert, key))
     return found
 
 
@@ -130,4 +130,4 @@ def of_config(path: Path) -> tuple[Holder, Path]:
 def of_connection(path: Path) -> tuple[Holder, Path]:
     """Return the operator of a connection file, and the path of its CA certificates."""
     cluster_id, ca, cert, key = operator_files(path)
-    return of_operator(cluster_id, key_pair.operator_name(cert, cluster_id, None), cert, key), ca
+    return of_operator(cluster_id, key_pair.operator_of(cert, cluster_id), cert, key), ca

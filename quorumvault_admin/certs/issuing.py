@@ -6,11 +6,17 @@ A renewal works in a cluster's directory, or on a holder's own machine.
 from __future__ import annotations
 
 import datetime as dt
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from cluster.membership.cluster_file import load
-from cluster.transport.certificates import OPERATOR_NAME
+from cluster.transport.certificates import (
+    OPERATOR_NAME,
+    SERVICES_OPERATOR,
+    CertificateError,
+    OperatorIdentity,
+)
 from node.config.files import ConfigError
 from node.config.tls_files import due_at
 from quorumvault_admin.audit.commands import record_command
@@ -20,13 +26,15 @@ from quorumvault_admin.clock import STRICT, ClockCheck
 from quorumvault_admin.create import write_pair
 from quorumvault_admin.directory import FILE_ERRORS, exclusive
 from quorumvault_admin.errors import ConflictError, InvalidInputError, translating
+from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.keys import read_certificates
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
+    from uuid import UUID
 
-    from cluster.transport.certificates import Issued
+    from cluster.transport.certificates import Issued, Role
     from quorumvault_admin.certs.holders import Holder
 
 _FILE_ERRORS: Final = {**FILE_ERRORS, ConfigError: InvalidInputError}
@@ -93,10 +101,12 @@ class Renewal:
             key_pair.check_clock(clock, *(each.cert for each in found), *others)
 
     def _signer(self, ca: Path, directory: Path | None) -> Callable[[Holder, int], Issued]:
-        """Load the authority's key, or look for the signing command.
+        """Return a function that issues a holder's certificate for a given number of days.
 
-        This is done even if no certificate is due. A scheduled renewal with a wrong path then fails
-        on its first run, and not months later when the certificate is about to expire.
+        The function uses either the CA's key or the command of --sign-command. The key is loaded,
+        or the command looked up, even if no certificate is due. A scheduled renewal with a wrong
+        path then fails on its first run, and not months later when the certificate is about to
+        expire.
         """
         key, command = self.authority_key, self.sign_command
         if command is not None and key is None:
@@ -127,6 +137,15 @@ class Renewal:
         return outcome
 
 
+def check_name(operator: str) -> None:
+    """Refuse an operator's name that no certificate can have."""
+    if not OPERATOR_NAME.fullmatch(operator):
+        raise InvalidInputError(
+            f"--operator {operator!r}: use 1 to 63 ASCII letters, digits, dots, hyphens and "
+            "underscores, as in anna.smith"
+        )
+
+
 @translating(FILE_ERRORS)
 def issue(
     directory: Path,
@@ -135,32 +154,66 @@ def issue(
     node: int | None,
     operator: str | None,
     days: int | None,
+    role: Role | None = None,
     authority_key: Path | None = None,
     clock: ClockCheck = STRICT,
+    report: Callable[[str], None] = lambda _: None,
 ) -> tuple[str, int]:
     """Write the certificate and key of either a node or an operator to the folder `out`.
+
+    An earlier pair of the same operator in `out` is replaced. `report` is told the role.
 
     Returns the URI in the certificate, and the number of days for which it is valid. That is less
     than `days` if the authority ends earlier.
     """
     if (node is None) == (operator is None):
         raise InvalidInputError("give either --node or --operator")
-    if operator is not None and not OPERATOR_NAME.fullmatch(operator):
-        raise InvalidInputError(
-            f"--operator {operator!r}: use 1 to 63 ASCII letters, digits, dots, hyphens and "
-            "underscores, as in anna.smith"
-        )
+    if operator is not None:
+        check_name(operator)
+    elif role:
+        raise InvalidInputError("only an operator has a role: leave --role out")
     cluster = load(directory / "cluster.json")
     authority = key_pair.authority(directory, authority_key, clock)
-    if node is None:
-        holder = holders.of_operator(cluster.cluster_id, operator or "", *key_pair.files(out))
+    replaced, details = None, {}
+    if operator is None:
+        holder, note = holders.of_node(cluster, node or 0, *key_pair.files(out)), ""
     else:
-        holder = holders.of_node(cluster, node, *key_pair.files(out))
+        replaced = _role_in(out, cluster.cluster_id, operator)
+        role, note = _choose_role(operator, role, replaced)
+        identity, details = OperatorIdentity(operator, role), {"role": role}
+        holder = holders.of_operator(cluster.cluster_id, identity, *key_pair.files(out))
     days, began = days or holder.days, dt.datetime.now(dt.UTC).replace(microsecond=0)
-    record_command(directory, "certs issue", holder=holder.name, days=days)
+    record_command(directory, "certs issue", holder=holder.name, days=days, **details)
     try:
-        write_pair(out, holder.issue(authority, days))
+        (key_pair.exchange if replaced else write_pair)(out, holder.issue(authority, days))
     except FileExistsError as error:
         raise ConflictError(f"{error.filename} exists: choose a new folder with --out") from error
+    if note:
+        report(note)
     left = key_pair.certificate(holder.cert).not_valid_after_utc - began
     return holder.uri, min(days, left.days)
+
+
+def _role_in(folder: Path, cluster_id: UUID, name: str) -> Role | None:
+    """Return the role in the folder's certificate, or None unless it belongs to this operator."""
+    with suppress(InputError, CertificateError, InvalidInputError):
+        return key_pair.operator_of(folder / key_pair.CERT_NAME, cluster_id, name).role
+    return None
+
+
+def _choose_role(name: str, wanted: Role | None, replaced: Role | None) -> tuple[Role, str]:
+    """Return the role for an operator's new certificate, and a message that explains the role.
+
+    `replaced` is the role in the operator's previous certificate, if there is one.
+    """
+    if name == SERVICES_OPERATOR:
+        if wanted not in (None, "backup"):
+            raise InvalidInputError(f"{name} always has the role backup: choose another name")
+        wanted = "backup"
+    role = wanted or replaced or "viewer"
+    note = f"{name} has the role {role}."
+    if replaced:
+        note += f" The replaced certificate stays valid as {replaced} unless it is withdrawn."
+    elif not wanted:
+        note += " It only reads the vault's health. For more, add --role support or --role admin."
+    return role, note

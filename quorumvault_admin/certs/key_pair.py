@@ -21,6 +21,7 @@ from cluster.transport.certificates import (
     Authority,
     OperatorIdentity,
     in_use_from,
+    issued_at,
     peer_identity,
 )
 from quorumvault_admin.clock import GUIDE, STRICT, ClockCheck, invalid_dates
@@ -78,18 +79,12 @@ def issued_in(directory: Path) -> list[Path]:
 
 
 def check_clock(clock: ClockCheck, *paths: Path) -> None:
-    """Compare the clock with the dates of these certificates; unreadable ones are no evidence."""
+    """Check the clock against the issue times of these certificates, skipping unreadable ones."""
     issued = {}
     for path in paths:
         with contextlib.suppress(InputError):
-            issued[str(path)] = _issued_at(certificate(path))
+            issued[str(path)] = issued_at(certificate(path))
     clock.against_certificates(issued)
-
-
-def _issued_at(found: x509.Certificate) -> dt.datetime:
-    """The vault's own authority records that time, but sets it back by CLOCK_SKEW."""
-    begins = in_use_from(found)
-    return begins + CLOCK_SKEW if begins > found.not_valid_before_utc else begins
 
 
 def read_authority(path: Path, key_file: Path) -> Authority:
@@ -117,8 +112,8 @@ def read_authority(path: Path, key_file: Path) -> Authority:
     return Authority(newest.public_bytes(Encoding.PEM), private_pem(key))
 
 
-def operator_name(path: Path, cluster_id: UUID, wanted: str | None) -> str:
-    """Return the operator's name in a certificate. If `wanted` is given, it must be that name."""
+def operator_of(path: Path, cluster_id: UUID, wanted: str | None = None) -> OperatorIdentity:
+    """Return the operator in a certificate. If `wanted` is given, it must be the name."""
     der = certificate(path).public_bytes(Encoding.DER)
     identity = peer_identity(der, cluster_id)
     if not isinstance(identity, OperatorIdentity) or wanted not in (None, identity.name):
@@ -127,7 +122,7 @@ def operator_name(path: Path, cluster_id: UUID, wanted: str | None) -> str:
             f"{path} is not the certificate of {who}: create one for another operator "
             "with 'quorumvault certs issue --operator'"
         )
-    return identity.name
+    return identity
 
 
 def exchange(folder: Path, issued: Issued) -> None:
@@ -197,7 +192,10 @@ def match(cert: Path, key: Path) -> bool:
 
 
 def is_current(offered: x509.Certificate, present: x509.Certificate, written: float) -> bool:
-    """Whether `offered` is at least as new as a certificate that was written at this Unix time."""
+    """Whether the certificate `offered` is at least as new as the certificate `present`.
+
+    `written` is the Unix time at which the file of `present` was written.
+    """
     ours, theirs = in_use_from(offered), in_use_from(present)
     # The vault's own authority sets that time back by CLOCK_SKEW, and an external one may not.
     # So the offered certificate can look older than the present one although it was issued later.

@@ -64,7 +64,7 @@ def expiries(directory: Path) -> list[Expiry]:
 
 
 def authority_warning(directory: Path) -> str:
-    """Return a warning if a CA in the directory expires too soon for a calm rotation, or ""."""
+    """Return a warning if a CA in the directory expires within AUTHORITY_NOTICE_DAYS, or ""."""
     path = directory / "ca.pem"
     trusted = read_certificates(path, "CA certificate") if path.exists() else []
     first = min(trusted, key=lambda each: each.not_valid_after_utc, default=None)

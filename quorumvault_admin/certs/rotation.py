@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from cluster.membership.cluster_file import load
 from cluster.transport.certificates import (
+    OperatorIdentity,
     authority_number,
     client_context,
     create_authority,
@@ -32,7 +33,7 @@ from quorumvault_admin.audit.commands import record_command
 from quorumvault_admin.certs import key_pair
 from quorumvault_admin.client import AdminClient
 from quorumvault_admin.clock import STRICT, ClockCheck
-from quorumvault_admin.create import issue_for_node, issue_for_operator
+from quorumvault_admin.create import COORDINATOR, issue_for_node, issue_for_operator
 from quorumvault_admin.directory import FILE_ERRORS, exclusive
 from quorumvault_admin.errors import ConflictError, DegradedError, UnreachableError, translating
 from quorumvault_engines.durable_file import replace_file, sync_directory
@@ -55,7 +56,8 @@ STATES: Final = {
     "switch": "the new authority is in ca.pem and is not in use yet",
     "finish": "the new authority is in use, and the old one is still in ca.pem",
 }
-"""Maps the step that is due to a description of the rotation's current state."""
+"""Maps the next step of a rotation ("next", "switch" or "finish") to a description of the current
+state."""
 
 
 class RotationState(NamedTuple):
@@ -112,7 +114,9 @@ def _check_nodes(rotation: Rotation, step: Step, clock: ClockCheck) -> None:
     new, nodes = rotation.new_authority(), rotation.cluster.nodes
     if key_pair.match(*key_pair.files(rotation.directory / "operator")):
         clock.against_nodes(AdminClient.from_directory(rotation.directory, nodes).statuses())
-    pair = issue_for_operator(new, rotation.cluster.cluster_id, "rotation", days=1)
+    # Any answer shows that TLS works. Unlike `viewer`, this role is also known to 0.10.0.
+    visitor = OperatorIdentity("rotation", "admin")
+    pair = issue_for_operator(new, rotation.cluster.cluster_id, visitor, days=1)
     with files_in_memory(new.cert_pem, pair.cert_pem, pair.key_pem) as files:
         trusted = files.ca if step == "finish" else rotation.directory / "ca.pem"
         context = client_context(trusted, files.cert, files.key)
@@ -187,18 +191,16 @@ class Rotation:
         """Reissue all certificates with the new CA key, and then replace the old CA key with it."""
         self._check_key_file()
         authority, operator = self.new_authority(), self.directory / "operator"
-        name = "operator"
+        identity = COORDINATOR
         if (operator / key_pair.CERT_NAME).exists():
-            name = key_pair.operator_name(
-                operator / key_pair.CERT_NAME, self.cluster.cluster_id, None
-            )
+            identity = key_pair.operator_of(operator / key_pair.CERT_NAME, self.cluster.cluster_id)
         for entry in self.cluster.nodes:
             folder = self.directory / "nodes" / str(entry.id)
             if not self._is_switched(folder):
                 key_pair.exchange(folder, issue_for_node(authority, self.cluster, entry))
         if not self._is_switched(operator):
             key_pair.exchange(
-                operator, issue_for_operator(authority, self.cluster.cluster_id, name)
+                operator, issue_for_operator(authority, self.cluster.cluster_id, identity)
             )
         self.next_key_file.replace(self.key_file)
         sync_directory(self.key_file.parent)

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_S: Final = 60.0
 MAX_OUTPUT_BYTES: Final = 64 << 10
-"""A chain of three certificates has about 3 KiB."""
+"""The size limit for the command's output. A chain of three certificates takes about 3 KiB."""
 _REQUESTED: Final = (x509.SubjectAlternativeName, x509.KeyUsage, x509.ExtendedKeyUsage)
 _USAGES: Final = {
     ExtendedKeyUsageOID.SERVER_AUTH: "serverAuth",
@@ -65,40 +65,32 @@ class SignCommand:
         self._trusted = trusted
 
     def issue(self, holder: Holder, days: int) -> Issued:
-        """Generate a key, and have the command sign a certificate for it.
-
-        A node with `known_as` gets a second certificate, so the command is run twice for it.
-        """
-        # A throwaway authority issues the certificates that we want. They serve as models: the
-        # signing requests are built from them, and the command's certificates are compared with
-        # them.
-        models = holder.issue(create_authority("model"), days).cert_pem
+        """Generate a key, and have the command sign a certificate for it."""
+        # A throwaway authority issues the certificate that we want. It serves as a model: the
+        # signing request is built from it, and the command's certificate is compared with it.
+        wanted = holder.issue(create_authority("model"), days)
+        model = x509.load_pem_x509_certificate(wanted.cert_pem)
         key = ec.generate_private_key(ec.SECP256R1())
         addresses = holder.entry.addresses if holder.entry else {}
         used = {split_address(each)[0] for name, each in addresses.items() if name != "ops"}
         optional = {f"name {host}" for host in LOCAL_HOSTS if host not in used}
-        chain: list[x509.Certificate] = []
-        for model in x509.load_pem_x509_certificates(models):
-            variables = {
-                "QUORUMVAULT_SIGN_NAME": holder.name + ("-alias" if chain else ""),
-                "QUORUMVAULT_SIGN_DAYS": str(days),
-            }
-            output = self._run(_request(model, key), variables)
-            answer = parse_certificates(output, f"the output of {self._name}")
-            try:
-                chain += self._checked(answer, model, key, optional)
-            except (
-                CertificateError,
-                ValueError,
-                UnsupportedAlgorithm,
-                x509.DuplicateExtension,
-                x509.UnsupportedGeneralNameType,
-            ) as error:
-                raise InvalidInputError(
-                    f"the certificate from {self._name} is refused, and {holder.cert} is "
-                    f"unchanged: {cut(str(error), 600)} (docs/operate/external-ca.md)"
-                ) from None
-        return Issued(to_pem(dict.fromkeys(chain)), private_pem(key))
+        variables = {"QUORUMVAULT_SIGN_NAME": holder.name, "QUORUMVAULT_SIGN_DAYS": str(days)}
+        output = self._run(_request(model, key), variables)
+        answer = parse_certificates(output, f"the output of {self._name}")
+        try:
+            chain = self._checked(answer, model, key, optional)
+        except (
+            CertificateError,
+            ValueError,
+            UnsupportedAlgorithm,
+            x509.DuplicateExtension,
+            x509.UnsupportedGeneralNameType,
+        ) as error:
+            raise InvalidInputError(
+                f"the certificate from {self._name} is refused, and {holder.cert} is "
+                f"unchanged: {cut(str(error), 600)} (docs/operate/external-ca.md)"
+            ) from None
+        return Issued(to_pem(chain), private_pem(key))
 
     def _checked(
         self,

@@ -75,14 +75,14 @@ class Machine:
         return f"seat {self.entry.seat} (node {self.entry.id}, {self.destination})"
 
     def without_ipv6(self, listeners: Collection[str]) -> Machine:
-        """The same machine, where the default of these listeners is all IPv4 addresses."""
+        """Return a copy in which these listeners bind only to IPv4 addresses by default."""
         text = _node_toml(self.config_source, self.entry, listeners)
         return replace(self, files={**self.files, f"{ETC}/node.toml": text.encode()})
 
 
 @dataclass(frozen=True)
 class Inventory:
-    """What the machines should have."""
+    """The cluster, the package and the machines that `cluster deploy` is to install."""
 
     directory: Path
     cluster: ClusterFile
@@ -92,7 +92,11 @@ class Inventory:
 
     @property
     def _is_unpacked(self) -> bool:
-        """A folder of `site unpack` has one node's files, without the folders of the ceremony."""
+        """Whether the directory was written by `site unpack`.
+
+        Such a directory has the files of one node, and not the subfolders that the ceremony
+        creates.
+        """
         return (self.directory / "site.json").exists()
 
     def pair_folder(self, entry: NodeEntry) -> Path:
@@ -132,7 +136,11 @@ def load(path: Path) -> Inventory:
 
 
 def _require_shared_tenants(base: Path, file: _File, machine: _Machine) -> None:
-    """`site unpack` updates only its own folder, and an inventory may name others."""
+    """Refuse a machine whose tenants would differ from those that the coordinator sent.
+
+    This can happen because `site unpack` updates only its own folder, while an inventory may take
+    the configuration from other folders.
+    """
     site = Host(base / file.cluster)
     record = installed.read(site) if site.record.exists() else None
     own = [base / machine.config] if machine.config else []

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from cluster.membership import cluster_file
 from cluster.transport.certificates import CertificateError, NodeIdentity, peer_identity
+from node import withdrawals
 from node.config import node_toml, preflight
 from node.config.files import ConfigError
 from node.config.schema import ClientsTable, TlsTable
@@ -60,12 +61,13 @@ class Facts(Struct, frozen=True):
     digests: str
     """A list with PATH:SHA256 for each file that deploy manages."""
     ipv6_listeners: str = ""
-    """A list of the listeners that its node.toml puts on `[::]`."""
+    """The names of the listeners that the machine's node.toml binds to `[::]`, separated by
+    spaces."""
 
 
 @dataclass(frozen=True)
 class Change:
-    """What one machine needs."""
+    """The package to install on one machine, the files to copy to it, and the final action."""
 
     machine: Machine
     package: Package | None
@@ -158,6 +160,8 @@ def _cluster_files(wanted: Inventory, machine: Machine, has: Facts) -> dict[str,
     paths = {f"{TLS}/ca.pem": directory / "ca.pem"}
     if not has.cluster or cluster_file.parse(has.cluster) != wanted.cluster:
         paths[f"{HOME}/cluster.json"] = directory / "cluster.json"
+    if not has.cluster and (withdrawn := directory / withdrawals.FILE_NAME).exists():
+        paths[f"{HOME}/{withdrawals.FILE_NAME}"] = withdrawn
     pair = wanted.pair_folder(entry)
     if not has.certificate or ((pair / "key.pem").exists() and _is_current(pair / "cert.pem", has)):
         paths |= {f"{TLS}/{name}": pair / name for name in ("key.pem", "cert.pem")}

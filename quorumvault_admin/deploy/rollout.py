@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 2.0
 PROBE_STEP_S: Final = 10.0
-"""The time limit for each step of the probe."""
+"""The time limit, in seconds, for each step of the probe that tests a node after its change."""
 
 
 def deploy(
@@ -118,7 +118,10 @@ class Rollout:
                 self._report(change.machine, text)
 
     def _survey(self, machine: Machine) -> Survey | None:
-        """The state of all nodes. Without an operator's key, the machine's own node reports it."""
+        """Return the state of all nodes, or None if it cannot be fetched.
+
+        Without an operator's key, the node on `machine` is asked for that state over SSH.
+        """
         if self._admin is None:
             return ssh.survey(machine)
         overview, statuses = self._admin.overview()

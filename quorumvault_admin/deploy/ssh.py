@@ -38,7 +38,8 @@ TIMEOUTS_S: Final = {
     "prepare": 1800,
     "activate": None,
 }
-"""The time limit of each step. For "activate", systemd has one that follows the stores' size."""
+"""The time limit of each step, in seconds. "activate" has none here, because systemd applies a
+limit that depends on the size of the stores."""
 STEP_REFUSED: Final = 2
 """The exit status of `fail` in remote.sh."""
 SSH_FAILED: Final = 255
@@ -66,7 +67,7 @@ def _inspect(machine: Machine) -> Facts:
 
 
 def survey(machine: Machine) -> quorum.Survey | None:
-    """Ask the machine's own node how the vault is; None if that node does not answer."""
+    """Ask the machine's own node for the state of all nodes; None if it does not answer."""
     settings = tomllib.loads(machine.files[f"{ETC}/node.toml"].decode())
     host, port = split_address(settings["listen"]["ops"])
     step = ["survey", str(port), *local_hosts(host)]

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 CHECK: Final = "DNS"
 COMPARE_S: Final = 3.0
-"""The time limit of each lookup that serves only to recognize a search domain."""
+"""The time limit of each extra lookup that `_is_captured` makes."""
 
 
 def dialled_hosts(config: NodeConfig, cluster: ClusterFile) -> Iterator[str]:
@@ -59,8 +59,7 @@ async def _problem(host: str) -> Finding | None:
     try:
         addresses = await names.look_up(host, fresh=True)
     except names.NameLookupError as error:
-        found, _, step = str(error).rpartition("; ")
-        return warn(CHECK, found, step)
+        return warn(CHECK, error.cause, error.next_step)
     except ValueError:
         return warn(CHECK, f"{host} is not a valid host name", "correct it")
     if (seconds := time.monotonic() - began) > names.SLOW_S:
@@ -76,9 +75,11 @@ async def _problem(host: str) -> Finding | None:
 
 
 async def _is_captured(host: str, addresses: set[str]) -> bool:
-    """Whether the name has other addresses with a final dot, and a made-up name has these.
+    """Whether the host's addresses come from a wildcard record in a DNS search domain.
 
-    The made-up name rules out an entry in /etc/hosts, and a record whose addresses keep changing.
+    That is assumed if the absolute name (with a final dot) resolves to other addresses, while a
+    made-up name resolves to the same ones. The second test rules out an entry in /etc/hosts, and a
+    record whose addresses keep changing.
     """
     if host.endswith(".") or "." not in host:
         return False

@@ -65,6 +65,7 @@ def examine_node(
         found = f"{cluster.name}, revision {cluster.revision}, has node {config.node_id}"
         found += f"; its grace period is {period(cluster.grace_s)}"
         findings.append(judge.ok("cluster file", found))
+        findings += judge.deletions(cluster.level)
         findings += _examine_member(config, cluster, listed_keys)
         findings += tenants.examine(config.tenants, cluster.name, token)
         findings += tenants.sign_in_limits(config.tenants)

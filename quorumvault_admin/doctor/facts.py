@@ -83,9 +83,10 @@ class DiskFacts(Struct, frozen=True):
 
 
 class MoveFacts(Struct, frozen=True):
-    """At its next start, the node will regroup its shards from `source` to `target` workers.
+    """Describes how the node will redistribute its shards among workers at its next start.
 
-    If the two are equal, it will only convert its stores.
+    The number of workers changes from `source` to `target`. If the two are equal, the node will
+    only convert its stores.
     """
 
     source: int
@@ -123,7 +124,10 @@ class PortFacts(Struct, frozen=True):
 
 
 class HsmFacts(Struct, frozen=True):
-    """The result of using the token; `error` is a message of hsm.errors, without the PIN."""
+    """The result of testing a node's HSM token.
+
+    If the test failed, `error` is the message of the HSM's error, which never contains the PIN.
+    """
 
     error: str = ""
     next_step: str = ""

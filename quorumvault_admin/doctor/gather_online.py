@@ -53,7 +53,7 @@ class NodeFacts(Struct, frozen=True):
     client: str
     admin: str
     ops: str | None
-    """None if the address is not in the connection file."""
+    """The error of the ops listener, or None if its address is not in the connection file."""
     not_after: dt.datetime | None
     """When the client listener's certificate expires; None if the listener showed none."""
     clock_ahead_s: float | None
@@ -66,7 +66,7 @@ class NodeFacts(Struct, frozen=True):
     addresses: dict[str, list[AddressResult]] = {}
     """The result of `address_check.try_each`, by listener."""
     silences: dict[str, Silent] = {}
-    """How the client or the admin listener has failed, if it gave no usable answer."""
+    """The failure of the client or the admin listener, by name, if it gave no usable answer."""
 
     @property
     def name(self) -> str:

@@ -142,19 +142,8 @@ def _round_trip(settings: HsmSettings, seat: Seat, shards: int, data_dir: Path |
     try:
         module = get_module(settings.module, settings.init_args)
         return module.call(lambda: _on_thread(module, settings, seat, shards, data_dir))
-    except errors.CallHangs as error:
-        found, _, step = error.why.partition(": ")
-        return HsmFacts(found, step)
-    except errors.HsmRefused as error:
-        return HsmFacts(f"the HSM refuses permanently ({error.what})", error.next_step)
-    except (
-        errors.TokenMissing,
-        errors.TokenAmbiguous,
-        errors.KeyMissing,
-        errors.DeviceFull,
-    ) as error:
-        found, _, step = str(error).rpartition(": ")
-        return HsmFacts(found, step)
+    except errors.Diagnosed as error:
+        return HsmFacts(error.cause, error.next_step)
     except HsmError as error:
         step = next((step for kind, step in _STEPS if isinstance(error, kind)), "")
         return HsmFacts(
@@ -204,9 +193,10 @@ def _on_thread(
 def _compare(
     facts: HsmFacts, stamped: list[Stamp], data_dir: Path, shards: int, state_key: bytes
 ) -> HsmFacts:
-    """Add the stored incarnation to the facts.
+    """Return `facts` with the incarnation that the node's store on disk records.
 
-    With several workers, the facts describe the first store that does not match its stamp.
+    The doctor later compares that incarnation with the one in the HSM's stamp. With several
+    workers, the result describes the first store that does not match its stamp.
     """
     workers = len(stamped)
     check_layout(data_dir, workers, shards)

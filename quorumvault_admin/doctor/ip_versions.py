@@ -25,13 +25,14 @@ if TYPE_CHECKING:
 
 CHECK: Final = "IP versions"
 LOOKUP_S: Final = 5.0
-"""The check "DNS" reports a lookup that fails or is slow."""
+"""The time limit of a name lookup. Failed or slow lookups are reported by the check "DNS", not
+here."""
 _DNS64: Final = ipaddress.ip_network("64:ff9b::/32")
 """Covers the prefixes under which a resolver makes up AAAA records (RFC 6052 and RFC 8215)."""
 
 
 class Gap(NamedTuple):
-    """A listener that lacks the IP version of one of its published addresses."""
+    """A listener that does not listen on the IP version of one of its published addresses."""
 
     listener: str
     found: str
@@ -41,7 +42,10 @@ class Gap(NamedTuple):
 
 
 def examine(config: NodeConfig, entry: NodeEntry) -> list[Finding]:
-    """A listener without IPv6 gets a warning only if its host has an IPv6 address."""
+    """Warn about each listener that does not serve an IP version which it needs.
+
+    A listener without IPv6 gets a warning only if its host has an IPv6 address.
+    """
     if found := [warn(f"{CHECK} {x.listener}", x.found, x.next_step) for x in gaps(config, entry)]:
         return found
     host, port = config.listen.address("client")
@@ -51,9 +55,11 @@ def examine(config: NodeConfig, entry: NodeEntry) -> list[Finding]:
 
 
 def gaps(config: NodeConfig, entry: NodeEntry) -> Iterator[Gap]:
-    """Clients need each version. Peers and operators try all addresses, so one is enough.
+    """Yield the listeners that do not serve an IP version which they need.
 
-    `self_check_address` declares a proxy or NAT, which may change the version.
+    The client listener needs every version that its host name has. For the other listeners one
+    version is enough, because peers and operators try all addresses. Nothing is checked if
+    `self_check_address` is set, because a proxy or NAT may then change the version.
     """
     if config.self_check_address:
         return
@@ -92,7 +98,11 @@ def _advice(name: str, port: int) -> str:
 
 
 def _is_reachable(text: str) -> bool:
-    """Whether other machines may use this address. A machine may see its own name differently."""
+    """Whether other machines could use this IP address.
+
+    A machine may resolve its own name to a loopback, link-local or DNS64 address, which they could
+    not use.
+    """
     address = ipaddress.ip_address(text)
     return not (address.is_loopback or address.is_link_local or address in _DNS64)
 

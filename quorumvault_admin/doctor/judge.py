@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from cluster.levels import UNDO_LEVEL
 from cluster.limits import MAX_STAMP_MS
 from cluster.membership.cluster_file import split_address
 from cluster.storage.disk_space import SpaceLevel, bytes_to_start, space_level
@@ -77,6 +78,18 @@ def fail(check: str, found: str, next_step: str) -> Finding:
     return Finding(Level.FAIL, check, found, next_step)
 
 
+def deletions(level: int) -> list[Finding]:
+    """Tell the operator if deletions cannot be undone yet at the vault's level.
+
+    This is not a warning, because it is normal to wait a while before finalizing an upgrade.
+    """
+    found = (
+        f"at level {level} they are final; they can be undone only after 'quorumvault cluster"
+        " finalize' (docs/operate/upgrade.md)"
+    )
+    return [ok("deletions", found)] if level < UNDO_LEVEL else []
+
+
 def file(facts: FileFacts, me: int) -> Finding:
     """Check that this user can read the file, and that nobody else can read a secret one."""
     check = f"file {facts.key}"
@@ -128,7 +141,10 @@ def user(facts: UserFacts) -> list[Finding]:
 
 
 def directory(facts: DirectoryFacts) -> Finding:
-    """Say who uses the data directory. `node.startup.checks` checks whose it is."""
+    """Report which process uses the data directory.
+
+    Whether the directory belongs to this node is checked by `node.startup.checks`.
+    """
     check = "data directory"
     if not facts.exists:
         return ok(check, f"{facts.path} does not exist yet; the first start creates it")
@@ -335,7 +351,7 @@ def port(facts: PortFacts, holder: int) -> Finding:
 def hsm(
     facts: HsmFacts, wanted: str, data: DirectoryFacts, epoch: int = 0, *, founder: bool = False
 ) -> list[Finding]:
-    """Check the token, its keys, and its stamp.
+    """Check the HSM token, its keys, and its stamp.
 
     The stamp must belong to `wanted`, which is "node N of vault LIFE_ID", and must match the data
     directory `data`. `epoch` is the vault's restore epoch, or 0 if it was never restored. A

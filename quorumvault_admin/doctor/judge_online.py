@@ -19,8 +19,16 @@ from node.monitoring.capacity import WARNING_SHARE
 from node.monitoring.judge import judge as judge_cluster
 from node.monitoring.verdict import NodeLocation, Silent, ranges
 from quorumvault_admin import address_check, https
-from quorumvault_admin.doctor import key_exchange
-from quorumvault_admin.doctor.judge import CERTIFICATE_WARN_DAYS, fail, ok, too_long, warn
+from quorumvault_admin.client import NEW_ACCESS, Denied
+from quorumvault_admin.doctor import key_exchange, operators
+from quorumvault_admin.doctor.judge import (
+    CERTIFICATE_WARN_DAYS,
+    deletions,
+    fail,
+    ok,
+    too_long,
+    warn,
+)
 from quorumvault_engines.version import describe
 
 if TYPE_CHECKING:
@@ -44,7 +52,7 @@ TEST_THE_MTU: Final = (
     " (docs/runbooks/PeerLinkDown.md, Large packets)"
 )
 CONFIGURATION: Final = "configuration: "
-"""The beginning of the alarm about a refused reload (node.reload)."""
+"""The prefix of the alarm that a node raises when it refuses a reload (see node.reload)."""
 
 
 def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
@@ -65,8 +73,9 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
         *findings,
         *readiness(found),
         *versions(reports),
+        *deletions(min(report.level for _, report in reports)),
         *revisions(reports),
-        *links(reports),
+        *links(reports, found),
         hashes(found),
         *leaders(nodes, found),
         *disks(reports),
@@ -74,7 +83,9 @@ def judge(nodes: Sequence[NodeFacts], now: dt.datetime) -> list[Finding]:
         *hsms(reports),
         *configurations(reports),
         *settings(reports),
+        operators.withdrawals([report for _, report in reports]),
         backup(found),
+        *operators.backup_service([report for _, report in reports]),
         *alarms(reports),
     ]
 
@@ -84,6 +95,8 @@ def cluster(found: Overview) -> Finding:
     if found.is_well:
         return ok("cluster", found.headline)
     step = "solve any problems below; quorumvault cluster status lists all reasons for this verdict"
+    if found.verdict == "healthy" and found.runbooks:
+        step = f"{'; '.join(found.reasons)}; follow {found.runbooks[0]}"
     kind = fail if found.verdict == "no-quorum" else warn
     return kind("cluster", found.headline, found.next_step or step)
 
@@ -116,9 +129,11 @@ def _silent_listener(node: NodeFacts, name: str) -> Finding:
 
 
 def addresses(nodes: Sequence[NodeFacts]) -> list[Finding]:
-    """Report each address that fails beside a working one, and those that were not checked.
+    """Report each IP address that fails while another address of the same host works.
 
-    An address is judged by its first listener, because a site may open IPv6 only to clients.
+    Addresses that could not be checked are reported too. If several listeners of a node share an
+    address, only the first listener's result counts, because a site may open IPv6 to clients but
+    not to operators.
     """
     findings, unchecked, working = [], [], 0
     for each in nodes:
@@ -151,6 +166,8 @@ def key_exchanges(nodes: Sequence[NodeFacts]) -> list[Finding]:
 
 
 def _next_step(answer: Silent | None) -> str:
+    if isinstance(answer, Denied):
+        return f"it does not accept your certificate: {NEW_ACCESS}"
     if isinstance(answer, https.Stalled):
         return TEST_THE_MTU
     if isinstance(answer, https.Expired):
@@ -262,21 +279,32 @@ def revisions(reports: Reports) -> list[Finding]:
     ] or [ok("cluster file", f"all nodes that answer have revision {newest}")]
 
 
-def links(reports: Reports) -> list[Finding]:
-    """Check that the nodes which answer are connected to each other."""
+def links(reports: Reports, found: Overview) -> list[Finding]:
+    """Check that the nodes which answer are connected. One that is cut off gets one finding."""
     names = {each.node: each.name for each, _ in reports}
-    return [
-        fail(
-            f"link node {each.node} to {peer.node}",
-            f"{each.name} does not reach {names[peer.node]}: {peer.last_error or 'not connected'}",
-            TEST_THE_MTU
-            if NO_TLS in peer.last_error
-            else "check the network from the first node to the peer port of the second",
-        )
+    broken = {
+        (each.node, peer.node): peer.last_error or "not connected"
         for each, report in reports
         for peer in report.peers
         if not peer.connected and peer.node in names
-    ] or [ok("peer links", "all nodes that answer reach each other")]
+    }
+    findings = []
+    for node in (each.node for each in found.nodes if each.state == "cut off"):
+        if own := {ends: broken.pop(ends) for ends in list(broken) if node in ends}:
+            others = ranges(sorted({end for ends in own for end in ends} - {node}))
+            error = Counter(own.values()).most_common(1)[0][0]
+            text = f"the links between {names[node]} and node {others} are down: {error}"
+            step = "check the network of its site, and its peer port"
+            findings.append(_broken_link(f"links node {node}", text, step))
+    for (node, peer), error in broken.items():
+        text = f"{names[node]} does not reach {names[peer]}: {error}"
+        step = "check the network from the first node to the peer port of the second"
+        findings.append(_broken_link(f"link node {node} to {peer}", text, step))
+    return findings or [ok("peer links", "all nodes that answer reach each other")]
+
+
+def _broken_link(check: str, text: str, step: str) -> Finding:
+    return fail(check, text, TEST_THE_MTU if NO_TLS in text else step)
 
 
 def hashes(found: Overview) -> Finding:
@@ -390,7 +418,7 @@ def settings(reports: Reports) -> list[Finding]:
 
 
 def backup(found: Overview) -> Finding:
-    """Check the age of the newest backup. Only a vault on loopback passes without one."""
+    """Check the age of the newest backup. Only a vault on loopback addresses needs no backup."""
     if found.backup.lost_age_s is not None:
         return warn("backup", found.backup.text, "follow docs/runbooks/BackupLost.md")
     if found.backup.state in ("old", "missing"):

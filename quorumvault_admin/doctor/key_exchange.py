@@ -49,7 +49,10 @@ class _Choice(NamedTuple):
 
 
 def with_listener(url: str) -> str | None:
-    """Return the group that the listener at this URL chooses, or None if it does not answer."""
+    """Return the TLS key exchange group that the listener at this URL chooses.
+
+    Return None if the listener does not answer.
+    """
     try:
         parts = urlsplit(url)
         asking = dial.connect(parts.hostname or "", parts.port or 443, _ask, limit_s=TIMEOUT_S)
@@ -87,7 +90,7 @@ def on_this_machine(pair: Issued) -> list[Finding]:
 
 
 def finding(partners: dict[str, str]) -> Finding:
-    """Report each group, and with whom it is used.
+    """Return a finding that names each TLS key exchange group, and who negotiated it.
 
     A group that is not post-quantum causes no warning, because it depends on the version of OpenSSL
     on both sides and not on the node's configuration.

@@ -1,4 +1,8 @@
-"""Puts the causes of a refused start first, and takes the advice from their consequences (pure)."""
+"""Sorts the doctor's findings, so that the reasons why a node cannot start come first.
+
+A failure that may only result from such a reason loses its advice, which would mislead. This module
+does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -24,12 +28,13 @@ DEPENDS_ON: Final = {
     "HSM": ("file hsm.module", "file hsm.pin_file", "HSM files", "data directory"),
     "HSM stamp": (*_DISK, "HSM files", "certificate"),
 }
-"""The checks whose failure may explain that of each check. Certificate and token may be on the
-disk of the data directory, and a certificate of another node may mean a wrong `node_id`."""
+"""Maps each check to the checks whose failure may be the cause of its own failure. For example, the
+certificate and the HSM token may be on the same disk as the data directory, and a certificate for
+another node may mean that `node_id` is wrong."""
 
 
 def by_cause(causes: Iterable[Cause], findings: Iterable[Finding]) -> list[Finding]:
-    """Return the causes, followed by the findings of all other checks."""
+    """Return the reasons why the node cannot start, and then the findings of the other checks."""
     first: dict[str, Finding] = {}
     for cause in causes:
         parts = re.fullmatch(r"(?s)(.*)[:;] (.*)", cause.line)

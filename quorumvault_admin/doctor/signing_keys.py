@@ -25,14 +25,21 @@ GUIDE: Final = "docs/reference/older-releases.md, Give clients the signing keys"
 
 
 class _Fields(msgspec.Struct):
-    """Only what this check needs, so that an app's file is accepted as well as an operator's."""
+    """The fields of a connection file that this check needs.
+
+    No other field is required, so that an app's file is accepted as well as an operator's.
+    """
 
     endpoints: list[Any]
     signing_keys: tuple[Bytes32, ...] | None = None
 
 
 def of_file(content: object, path: Path) -> tuple[Finding, tuple[str, ...] | None]:
-    """Check the JSON value of a connection file. Also return its keys by seat, if it has any."""
+    """Check the signing keys in the parsed JSON of a connection file.
+
+    Return the finding, and the seats' public signing keys in seat order, or None if the file has
+    none.
+    """
     check = "connection file"
     if isinstance(content, dict) and content.keys() & {"current", "ranges"}:
         return fail(check, f"{path} names two vaults or more", "give the file of one of them"), None
@@ -56,7 +63,9 @@ def of_file(content: object, path: Path) -> tuple[Finding, tuple[str, ...] | Non
 
 
 def of_seat(seat: int, key: str, listed: tuple[str, ...] | None) -> Finding:
-    """Show the key from the seat's HSM, and compare it with the keys of a connection file.
+    """Report the seat's public signing key, and compare it with a connection file's keys.
+
+    `key` was read from the seat's HSM, and `listed` has the file's keys in seat order.
 
     The key is the last word of the finding, where scripts look for it.
     """

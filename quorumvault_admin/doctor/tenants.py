@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 
 SAMPLE: Final = "sample token"
 _WITHOUT_USERS: Final = (ISSUER, "demo")
-"""The tenant of the probe, and that of the demo and the stack."""
+"""The tenants that have no real users: that of the probe, and that of the demo and the Compose
+stack."""
 
 
 def examine(
@@ -51,7 +52,11 @@ def examine(
 
 
 def sign_in_limits(tenants: Sequence[Tenant]) -> list[Finding]:
-    """Name the tenants that lack a limit. A warning could never be cleared without `auth_time`."""
+    """Name the tenants that lack a sign-in limit.
+
+    This is not a warning, because a tenant whose tokens lack the claim `auth_time` could never get
+    rid of it.
+    """
     names = dict.fromkeys(
         each.name
         for each in tenants
@@ -76,7 +81,10 @@ def _fetch(source: KeySetUrl, clock: Callable[[], float]) -> Fetched:
 
 
 def _key_set(tenant: Tenant, fetched: dict[KeySetUrl, Fetched]) -> list[Finding]:
-    """A failure is only a warning, because the node can start without these keys."""
+    """Check the key set (JWKS) with which a tenant's tokens are verified.
+
+    A failure is only a warning, because the node can start without these keys.
+    """
     check, source = f"keys of tenant {tenant.name}", tenant.keys
     if isinstance(source, KeySetUrl):
         keys, _, failure, dropped = fetched[source]
@@ -130,24 +138,23 @@ def _sample(
     try:
         caller = tokens.caller(f"Bearer {token}", frozenset(Scope))
     except Problem as problem:
-        return [*findings, _refusal(summary, problem.detail)]
+        return [*findings, _refusal(summary, problem.cause, problem.next_step)]
     return [*findings, _accepted(caller, summary, now)]
 
 
 def _accepted(caller: Caller, summary: str, now: float) -> Finding:
-    """Apply the sign-in limits to a valid token."""
+    """Return the finding for a valid token, after checking that its sign-in is recent enough."""
     reason = sign_in.why_not_recent(caller, now)
     if reason == "missing":
-        return _refusal(summary, sign_in.explain(caller, reason))
+        return _refusal(summary, *sign_in.explain(caller, reason))
     scopes = " and ".join(sorted(caller.scopes))
     found = f"{summary}; tenant {caller.tenant} accepts it for {scopes}"
     if reason is not None:
-        return warn(SAMPLE, found, sign_in.explain(caller, reason))
+        return warn(SAMPLE, found, "; ".join(sign_in.explain(caller, reason)))
     return ok(SAMPLE, found)
 
 
-def _refusal(summary: str, detail: str) -> Finding:
-    cause, _, step = detail.partition("; ")
+def _refusal(summary: str, cause: str, step: str) -> Finding:
     return fail(SAMPLE, f"{summary}; a node refuses it: {cause}", step)
 
 
@@ -165,7 +172,7 @@ def _seconds(value: object) -> float | None:
 
 
 def _summary(header: dict[str, Any], claims: dict[str, Any]) -> str:
-    """What the operator needs to correct the tenant's table."""
+    """Describe a token with the details that an operator needs to correct the tenant's settings."""
     shown = {name: header.get(name) for name in ("alg", "kid")}
     shown |= {name: claims.get(name) for name in ("iss", "aud")}
     parts = [f"{name} {cut(repr(value))}" for name, value in shown.items() if value is not None]

@@ -24,6 +24,7 @@ from cluster.transport.certificates import (
 )
 from cluster.transport.listening import ALL_ADDRESSES
 from cluster.transport.names import is_address
+from node import withdrawals
 from quorumvault_admin.create import issue_for_node, write_pair, write_private
 from quorumvault_admin.errors import ConflictError
 from quorumvault_engines.durable_file import sync_directory, write_new
@@ -72,6 +73,7 @@ def write_folder(directory: Path, cluster: ClusterFile, old_id: int, authority: 
     }
     for name, data in files.items():
         write_new(unfinished / name, data, PUBLIC_MODE)
+    withdrawals.add(unfinished, withdrawals.read(directory))
     sync_directory(unfinished)
     unfinished.rename(folder)
     sync_directory(folder.parent)
@@ -99,7 +101,11 @@ def _check_folder(
 
 
 def _listen_address(published: str) -> str:
-    """A listener that is bound to a name would serve only the name's first address."""
+    """Return the address on which a node should listen, given its published address.
+
+    A host name is replaced by the wildcard address, because a listener that is bound to a name
+    would serve only the name's first address.
+    """
     host, port = split_address(published)
     return published if is_address(host) or is_loopback(host) else join_address(ALL_ADDRESSES, port)
 

@@ -66,7 +66,11 @@ class Members:
 def judge(
     cluster: ClusterFile, known: Collection[int], statuses: Mapping[int, StatusReport | Silent]
 ) -> Members:
-    """Compare the cluster file with the statuses, and with the connection file's ids (`known`)."""
+    """Describe the cluster's members, with remarks on what differs from the cluster file.
+
+    The cluster file is compared with the nodes' statuses, and with `known`, which has the node ids
+    of the connection file.
+    """
     answering = {node: each for node, each in statuses.items() if not isinstance(each, Silent)}
     shards = shards_of(answering)
     members = [

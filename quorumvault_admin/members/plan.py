@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Shard:
-    """One Raft group as seen by its leader or, if there is none, by the most advanced node."""
+    """The members of one shard's Raft group.
+
+    They are as the leader reports them or, if there is no leader, as the most advanced node does.
+    """
 
     voters: frozenset[int]
     learners: frozenset[int]
@@ -68,7 +71,11 @@ class ReplaceProgress:
 
     @property
     def done(self) -> bool:
-        """Whether all three parts are done in every shard."""
+        """Whether the replacement is complete.
+
+        That is so if, in every shard, the old node is removed, the new node is a voter, and the new
+        node's ledger is complete.
+        """
         return self.shards > 0 and self.out == self.voter == self.ledger == self.shards
 
 
@@ -151,7 +158,7 @@ def obstacle(
 
 
 def unreported(cluster: ClusterFile, shards: Mapping[int, Shard]) -> str:
-    """Say that nodes answer, but that none of them reports some shard."""
+    """Return the error text that says that the answering nodes do not report all shards."""
     return (
         f"the nodes that answer report only {len(shards)} of {cluster.shards} shards, so the "
         "quorum is unknown; 'quorumvault cluster status' shows which node to repair"
@@ -169,12 +176,14 @@ def unfinished(cluster: ClusterFile, shards: Mapping[int, Shard]) -> str | None:
     The ledgers need no check, because a node becomes a voter only once its ledger is complete.
     """
     members = {entry.id for entry in cluster.nodes}
-    late = [number for number, shard in shards.items() if shard.voters != members or shard.learners]
-    if not late:
+    pending = [
+        number for number, shard in shards.items() if shard.voters != members or shard.learners
+    ]
+    if not pending:
         return None
     newest = next((each for each in cluster.retired if each.retired == cluster.revision), None)
     what = "an earlier change" if newest is None else f"the replacement of node {newest.id}"
-    return f"{what} is not finished in {len(late)} of {len(shards)} shards"
+    return f"{what} is not finished in {len(pending)} of {len(shards)} shards"
 
 
 def progress(
@@ -215,7 +224,7 @@ class Change:
 
 @dataclass(frozen=True)
 class Retirement:
-    """The facts by which an operator sees whether the right node is about to be retired."""
+    """Describes the node that is about to be replaced, so that the operator can confirm it."""
 
     name: str
     answers: bool
@@ -280,7 +289,10 @@ def change_of(
 
 
 def check_new_hosts(old: NodeEntry, addresses: Mapping[str, str]) -> None:
-    """Refuse a host that cannot be reached, unless the node has it already."""
+    """Refuse a new address whose host is not a valid destination for connections.
+
+    Hosts that the node has already are not checked.
+    """
     known = {split_address(each)[0] for each in old.addresses.values()}
     for name, address in addresses.items():
         if (host := split_address(address)[0]) not in known:

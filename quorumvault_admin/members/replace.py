@@ -53,7 +53,7 @@ ELECTION_S: Final = 10.0
 
 @dataclass(frozen=True)
 class Replacement:
-    """The result of `replace`."""
+    """A replacement that has begun: the change of the cluster file, and the new node's folder."""
 
     change: Change
     statuses: Mapping[int, StatusReport]

@@ -40,7 +40,7 @@ BUCKETS_S: Final = (0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4)
 
 
 class ProbeMetrics:
-    """The results of the rounds, by node."""
+    """The Prometheus metrics with the results of the probe's rounds, by node."""
 
     def __init__(self) -> None:
         self.registry = registry = CollectorRegistry()
@@ -95,10 +95,14 @@ class ProbeMetrics:
             registry=registry,
         )
         self._streaks: dict[tuple[str, SignInStep], tuple[int, str]] = {}
-        """The failures in a row and the last failed check, by tenant and step."""
+        """Maps (tenant, step) to the number of consecutive failures and the name of the token check
+        that failed last."""
 
     def add_sign_in(self, tenant: str, result: SignInResult) -> None:
-        """Record a tenant's round. A step that the round did not reach keeps its count."""
+        """Record the result of one test of a tenant's sign-in.
+
+        A step that the test did not reach keeps its count of failures.
+        """
         self._sign_ins.labels(tenant).inc(SignInStep.TOKEN in result.passed)
         self._streaks |= {(tenant, step): (0, "") for step in result.passed}
         if result.failed is not None:
@@ -109,7 +113,7 @@ class ProbeMetrics:
             self._sign_in_failures.labels(*labels, check).set(count)
 
     def add(self, results: Sequence[ProbeResult]) -> None:
-        """Record a round, and drop the series of nodes that were replaced."""
+        """Record a round in the metrics, and drop the time series of nodes that were replaced."""
         nodes = {(each.node, each.dc) for each in results}
         for gone in self._nodes - nodes:
             for metric in (self._success, self._failures, self._seconds):
@@ -169,7 +173,10 @@ async def _listen(runner: web.BaseRunner, host: str, port: int) -> None:
 def _sign_in_duty(
     sign_in: SignIn, probe: Probe, metrics: ProbeMetrics, log: Callable[[str], None]
 ) -> Duty:
-    """Each tenant has its own duty, so that a slow command delays nothing else."""
+    """Return the duty that tests one tenant's sign-in repeatedly, and records the results.
+
+    Each tenant has its own duty, so that a slow token command delays nothing else.
+    """
     logged: SignInResult | None = None
 
     async def run_round() -> float:

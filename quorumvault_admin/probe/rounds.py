@@ -5,23 +5,29 @@ only to the node that is probed. A registration needs three data centers, so it 
 nodes. Each registration gets at most one wrong guess, so the probe cannot lock its account (I1),
 whatever fails.
 
-The exporter keeps its key and only recovers it, so that it does not fill the audit trail and the
-backups with deletions. It registers a new key after a failed recovery, which may have cost a guess.
-Before it does, it checks that the vault still has its record. If not, users' keys may be gone too.
+A probe that runs as a Prometheus exporter keeps its key and only recovers it, so that it does not
+fill the audit trail and the backups with deletions. It registers a new key after a failed recovery,
+which may have cost a guess. Before registering, the probe checks that the vault still has the
+probe's record. If that record is gone, users' keys may be gone too.
 """
 
 from __future__ import annotations
 
 import asyncio
+import atexit
+import os
 import secrets
+import select
 import signal
+import socket
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
-from quorumvault._internal import UNCONFIRMED_DELETION, log, proxy_for
+from quorumvault._internal import log, probe_token, proxy_for
 from quorumvault.connection import (
     ConnectionFile,
     ConnectionFileError,
@@ -41,7 +47,7 @@ from quorumvault_engines.tls import trusting
 
 if TYPE_CHECKING:
     import logging
-    from collections.abc import AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
     from pathlib import Path
 
     from quorumvault import Endpoint, RecordStatus
@@ -70,7 +76,7 @@ _CERTIFICATE_FAULTS: Final = {
 
 
 class ProbeStep(StrEnum):
-    """The steps, in their order."""
+    """The steps with which the probe tests one node, in their order."""
 
     LOOK = "look"
     REGISTER = "register"
@@ -84,12 +90,12 @@ class WrongAnswer(Exception):  # noqa: N818 - a result, not a fault of this prog
 
 
 class KeyGone(WrongAnswer):
-    """The vault no longer has the key that the exporter has stored."""
+    """The vault no longer has the key that the probe registered in an earlier round."""
 
 
 @dataclass
 class ProbeResult:
-    """The result of one node."""
+    """The result of probing one node: the time of each step, and the error if a step failed."""
 
     node: int
     dc: str
@@ -97,7 +103,7 @@ class ProbeResult:
     """The times of the successful steps."""
     failed: ProbeStep | None = None
     error: VaultError | WrongAnswer | None = None
-    """The error of the step that failed."""
+    """The error of the step that failed, or None if all steps succeeded."""
     proxied: bool = False
     addresses: list[address_check.AddressResult] = field(default_factory=list)
     """The result at each address of the node's name, if it has several."""
@@ -153,7 +159,7 @@ def load_connection(path: Path, key: Path | None, node: int | None) -> Connectio
 
 
 class Probe:
-    """The probe's account at one vault."""
+    """Tests one vault as a client, with an account of its own."""
 
     def __init__(
         self,
@@ -164,18 +170,22 @@ class Probe:
         *,
         is_shared: bool = False,
     ) -> None:
-        """With `node`, only that node is probed. Another probe may delete a shared account."""
+        """Set up the probe. If `node` is given, only that node is probed.
+
+        `is_shared` means that another probe uses the same account, and may delete its key.
+        """
         self._is_shared = is_shared
         self._node = node
         self._kept: tuple[bytes, bytes] | None = None
-        """Password and key of a registration whose last recovery succeeded."""
+        """The password and the backup key that the next round reuses. They are kept only if their
+        last recovery succeeded."""
         self.connection = connection
         self.account = account
         self.timeout_s = timeout_s
         self._may_exist = False
         """Whether the account may still have a record."""
         self._last_active: dict[object, RecordStatus] = {}
-        """The last status that showed the exporter's key, by vault and tenant."""
+        """The last status in which the probe's key was still active, by vault and tenant."""
 
     @property
     def longest_round_s(self) -> float:
@@ -185,7 +195,7 @@ class Probe:
     def _vault(self, *endpoints: Endpoint, timeout_s: float | None = None) -> AsyncVault:
         return AsyncVault(
             **self.connection.arguments | {"endpoints": endpoints},
-            token=lambda: self.connection.token(self.account),
+            token=lambda: probe_token(self.connection, self.account),
             state_file=None,
             timeout_s=timeout_s or self.timeout_s,
             hazmat_identity_ksf=True,  # Skip Argon2id, so that only the vault is timed.
@@ -198,7 +208,8 @@ class Probe:
 
         SIGINT or SIGTERM cancels the rounds, but not the deletion, which has its own time limit.
         Return the number of that signal, or 0. `report` gets a message if the deletion fails.
-        With `is_last`, the process then ignores both signals, because it is about to end.
+        `is_last` means that the process exits after this call. Further signals then do not end the
+        process early. They only make it discard output if stdout or stderr is blocked.
         """
         work = asyncio.ensure_future(rounds)
         signals: list[int] = []
@@ -206,11 +217,14 @@ class Probe:
         def stop(number: int, _frame: object) -> None:
             if not signals:
                 work.get_loop().call_soon_threadsafe(work.cancel)
+            elif is_last:
+                _discard_blocked_output()
             signals.append(number)
 
         before = {each: signal.signal(each, stop) for each in (signal.SIGINT, signal.SIGTERM)}
         try:
-            await work
+            with _woken_by_signals(work.get_loop()):
+                await work
         except asyncio.CancelledError:
             if not signals:
                 raise
@@ -221,7 +235,10 @@ class Probe:
                     f"delete it, run the probe once more with --account {shell_word(self.account)}"
                 )
             for number, handler in before.items():
-                signal.signal(number, signal.SIG_IGN if signals and is_last else handler)
+                if signals and is_last:  # Python resets a handler at its exit, but not SIG_IGN.
+                    atexit.register(signal.signal, number, signal.SIG_IGN)
+                else:
+                    signal.signal(number, handler)
         return signals[0] if signals else 0
 
     async def round(self, *, keep_key: bool = False) -> AsyncIterator[ProbeResult]:
@@ -256,7 +273,7 @@ class Probe:
     async def _reach(
         self, endpoint: Endpoint, vault: AsyncVault, result: ProbeResult
     ) -> RecordStatus | None:
-        """Read the status, and meanwhile try each address of the node."""
+        """Read the probe account's status through a node, while trying the node's addresses."""
         seen, result.addresses = await asyncio.gather(
             self._look(vault, result), self._try_addresses(endpoint, result)
         )
@@ -269,7 +286,7 @@ class Probe:
         return seen
 
     async def _look(self, vault: AsyncVault, result: ProbeResult) -> RecordStatus | None:
-        """Read the status. If that fails, note the error in `result`."""
+        """Read the status of the probe's account. If that fails, store the error in `result`."""
         began = time.monotonic()
         try:
             seen = await vault.status()
@@ -292,7 +309,10 @@ class Probe:
         return await address_check.try_each(context, f"{endpoint.url}/v1/vault", self.timeout_s)
 
     def _check_key(self, seen: list[RecordStatus | None], results: list[ProbeResult]) -> None:
-        """Fail the result of each node that has lost the key. A later round stores a new one."""
+        """Mark a node's result as failed if its status shows that the probe's key is gone.
+
+        A later round then registers a new key.
+        """
         owner = self.connection.cluster_id, self.connection.issuer
         before = self._last_active.get(owner)
         is_gone = False
@@ -317,7 +337,11 @@ class Probe:
         *,
         keep_key: bool,
     ) -> None:
-        """Run the steps after LOOK through one node, and stop at the first failure."""
+        """Register, guess and delete through one node, and stop at the first step that fails.
+
+        With `keep_key`, the key is only recovered, after it has been registered if necessary. The
+        times and any error are stored in `result`.
+        """
         kept, self._kept = self._kept, None
         password, key = kept or (secrets.token_bytes(16), secrets.token_bytes(32))
         steps = [ProbeStep.REGISTER, ProbeStep.WRONG, ProbeStep.RIGHT, ProbeStep.DELETE]
@@ -361,7 +385,7 @@ class Probe:
         phone = self._vault(*self.connection.endpoints, timeout_s=CLEANUP_S)
         try:
             async with asyncio.timeout(CLEANUP_S + 2):
-                await phone.delete()
+                await phone.delete(final=True)
         except VaultError as error:
             return str(error)
         except TimeoutError:
@@ -376,8 +400,10 @@ class Probe:
 def _is_gone(before: RecordStatus, now: RecordStatus, *, is_shared: bool) -> bool:
     """Whether a key that was active is gone without an explanation.
 
-    The era of a record only grows, so a lower one belongs to another record or to an older copy.
-    If the vault allows only one guess, an interrupted recovery of the probe itself uses it up.
+    The era of a record only grows, so a lower era belongs to another record or to an older copy.
+    Two explanations are accepted if the key is no longer active. Another probe may have deleted a
+    shared account. And if the vault allows only one guess, the probe's own interrupted recovery may
+    have used it up.
     """
     if now.receipt.restore_epoch != before.receipt.restore_epoch:
         return False
@@ -386,15 +412,21 @@ def _is_gone(before: RecordStatus, now: RecordStatus, *, is_shared: bool) -> boo
 
 
 async def _delete_at_one_node(vault: AsyncVault) -> None:
-    """The probe asks no second data center on purpose, so it leaves out the SDK's warning."""
+    """Delete the probe's key through one node, and suppress the SDK's warnings about that call.
+
+    The probe deliberately asks no second data center, so those warnings are expected.
+    """
+    is_this_call = ContextVar("is_this_call", default=False)
 
     def is_wanted(record: logging.LogRecord) -> bool:
-        return record.msg != UNCONFIRMED_DELETION
+        return not (is_this_call.get() and record.levelname == "WARNING")
 
     log.addFilter(is_wanted)
+    marked = is_this_call.set(True)
     try:
-        await vault.delete()
+        await vault.delete(final=True)
     finally:
+        is_this_call.reset(marked)
         log.removeFilter(is_wanted)
 
 
@@ -418,3 +450,32 @@ async def _guess_right(vault: AsyncVault, password: bytes, key: bytes) -> None:
 
 def _ms(began: float) -> float:
     return round((time.monotonic() - began) * 1000, 1)
+
+
+@contextmanager
+def _woken_by_signals(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
+    """Wake the loop if another thread gets a signal, because handlers run only in the main thread.
+
+    The loop's own handlers do that too, but they cannot run while a write is blocked.
+    """
+    reader, writer = socket.socketpair()
+    with reader, writer:
+        writer.setblocking(False)
+        loop.add_reader(reader, reader.recv, 1)
+        before = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
+        try:
+            yield
+        finally:
+            signal.set_wakeup_fd(before)
+            loop.remove_reader(reader)
+
+
+def _discard_blocked_output() -> None:
+    """Redirect stdout and stderr to /dev/null if writing to them would block.
+
+    A write that the signal has interrupted then completes at once.
+    """
+    for descriptor in (1, 2):
+        with suppress(OSError), open(os.devnull, "wb") as nowhere:  # noqa: PTH123 - a device
+            if not select.select([], [descriptor], [], 0)[1]:
+                os.dup2(nowhere.fileno(), descriptor)

@@ -1,13 +1,13 @@
-"""Tries a tenant's real sign-in: a command prints a test account's token, and the vault gets it.
+"""Tests a tenant's real sign-in, by sending the vault a token for a test account.
 
-Only this can tell a quiet night from a broken sign-in. The call is `status`, which costs no guess
-and needs no password. Neither the token nor a text of the vault reaches a log or a metric (I11).
+A command of the operator's choice prints the token. Without this test, a broken sign-in would look
+the same as a time without users. The call is `status`, which costs no guess and needs no password.
+Neither the token nor any text from the vault reaches a log or a metric (I11).
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
 import threading
 import time
 from dataclasses import dataclass
@@ -29,24 +29,26 @@ ROUND_S: Final = 60.0
 COMMAND_S: Final = 20.0
 """The time limit of a token command."""
 REUSE_S: Final = 170.0
-"""A token serves three rounds, which spares the issuer and still shows a change within minutes."""
+"""How long a token is reused, which is three rounds. That reduces the load on the issuer, and still
+shows a change within minutes."""
 EXPIRY_MARGIN_S: Final = 30.0
 """A token that expires this soon is not reused, because a node's clock may be ahead."""
 RETRY_ROUNDS: Final = (1, 2, 4, 8, 16, 32)
 HOURLY_ROUNDS: Final = 60
-"""A failing command runs again after these many rounds, and then hourly, because an issuer may
-block a user who keeps failing. Auth0 does so at the tenth failure."""
+"""A failing token command is retried after the numbers of rounds in RETRY_ROUNDS, and then at every
+multiple of this number, which is hourly. An issuer may block a user who keeps failing, as Auth0
+does at the tenth failure."""
 
 CHECKS: Final = frozenset(
     {"token", "crit", "iss", "alg", "kid", "signature", "sub", "aud", "exp", "iat", "nbf", "scope"}
     | {"device", "auth_time"}
 )
-"""The failed checks that may become a label. A lying node could put the token in their place."""
-_REFUSAL: Final = re.compile(r"refused \([\w-]+\): (\w+): ")
+"""The names of token checks that may be used as a metric's label. Other names are not used, because
+a malicious node could send the token itself as the name."""
 
 
 class SignInStep(StrEnum):
-    """The steps, in their order."""
+    """The steps of a test of a tenant's sign-in, in their order."""
 
     COMMAND = "command"
     TOKEN = "token"  # noqa: S105 - the name of a step
@@ -55,11 +57,11 @@ class SignInStep(StrEnum):
 
 @dataclass(frozen=True)
 class SignInResult:
-    """What one round has shown. Without `failed`, every step has passed."""
+    """The result of one test of the sign-in. If `failed` is None, every step has passed."""
 
     failed: SignInStep | None = None
     check: str = ""
-    """The check for which the token was refused."""
+    """The name of the vault's check that the token failed, such as "exp"."""
     text: str = "the test account's token is accepted, and the account has a key"
 
     @property
@@ -89,12 +91,12 @@ class SignIn:
         self._thread = start_threads("token-command")
         self._token = ""
         self._reusable_s = (0.0, 0.0)
-        """From when until when `_token` may be sent again."""
+        """The start and the end of the period in which `_token` may be reused."""
         self._refused = ""
         self._rounds_without_token = 0
 
     async def round(self, connection: ConnectionFile, timeout_s: float) -> SignInResult | None:
-        """Try the sign-in once. None means that the round shows nothing about the tenant."""
+        """Try the sign-in once. Return None if the round was skipped or is inconclusive."""
         is_fresh = not self._reusable_s[0] <= self._clock() < self._reusable_s[1]
         if is_fresh:
             waited = self._rounds_without_token
@@ -124,7 +126,7 @@ class SignIn:
         return SignInResult()
 
     async def _renew(self) -> str:
-        """Get a fresh token, or return why there is none."""
+        """Fetch a fresh token. Return the reason if that fails, and otherwise ""."""
         stop = threading.Event()
         try:
             token = await asyncio.wrap_future(self._thread.submit(self._fetch, stop))
@@ -141,7 +143,10 @@ class SignIn:
 
 
 def _expiry_s(token: str) -> float:
-    """When the token expires, or 0 if it does not say. The vault judges its signature."""
+    """Return the Unix time at which the token expires, or 0 if it does not say.
+
+    The signature is not verified here, because the vault does that.
+    """
     try:
         expiry = jwt.decode(token, options={"verify_signature": False}).get("exp")
     except jwt.InvalidTokenError:
@@ -155,5 +160,4 @@ def _failed_check(error: VaultError) -> str:
         return error.reason
     if not isinstance(error, Denied):
         return ""
-    found = _REFUSAL.search(str(error))
-    return found[1] if found and found[1] in CHECKS else "other"
+    return error.check if error.check and error.check in CHECKS else "other"

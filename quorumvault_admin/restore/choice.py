@@ -44,10 +44,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """The files that a restore reads.
+    """The backups and the lists of endings that a restore reads.
 
-    `ended_until` is the Unix time until which the backups and lists have every lock and
-    deletion, or None if that is unknown. `left_out` has the lists that the cutoff excludes.
+    `ended_until` is the Unix time until which these files have every lock and deletion, or None if
+    that is unknown. `left_out` has the lists of endings that --ended-until excludes.
     """
 
     backups: RestoreSet
@@ -66,7 +66,11 @@ def choose(
     *,
     progress: Progress = SILENT,
 ) -> Choice:
-    """Choose and verify the most advanced backups, among the ids in `wanted` if there are any."""
+    """Choose and verify the backups and the lists of endings for a restore.
+
+    The backups with the highest log indices are chosen. If `wanted` has any backup ids, only those
+    backups are candidates.
+    """
     repository = history.repository
     whole, faulty, warnings = _survey(repository, cluster, trust, wanted)
     if not whole:
@@ -140,7 +144,11 @@ def require_storage(repository: Repository) -> None:
 def _survey(
     repository: Repository, cluster: ClusterFile, trust: Trust, wanted: Sequence[str]
 ) -> tuple[list[Manifest], dict[str, str], list[str]]:
-    """Return the usable backups, the problem of each faulty one, and those of unfinished ones."""
+    """Sort the stored backups into usable, faulty and unfinished ones.
+
+    Return the manifests of the usable backups, an error text for each faulty backup by its id, and
+    a warning for each unfinished backup.
+    """
     require_storage(repository)
     stored = [each for each in repository.backups() if node_of(each.id) not in trust.without]
     if missing := set(wanted).difference(each.id for each in stored):

@@ -1,8 +1,8 @@
 """Limits how many shards a restore downloads at the same time.
 
 A server may admit only a few connections, and its refusal looks like an outage or like wrong
-credentials. So a download that fails beside others is repeated alone, and all later downloads run
-alone too.
+credentials. So a download that fails while others are running is repeated alone, and all later
+downloads also run one at a time.
 """
 
 from __future__ import annotations

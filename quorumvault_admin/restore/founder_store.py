@@ -95,7 +95,11 @@ def load_stores(
 
 
 def check_may_load(stamped: Sequence[bytes], config: ClusterConfig) -> None:
-    """Raise BootRefused unless the stamps of all workers are those of a founder that never ran."""
+    """Raise BootRefused unless this node may load a backup.
+
+    The node must be a founder of the restored vault, and the HSM stamps of all its workers must
+    show that it has not run since the restore.
+    """
     if any(own_stamp(each, config).incarnation for each in stamped):
         raise BootRefused(
             f"node {config.node_id} has run since the restore, and a second load would give guesses"
@@ -109,7 +113,7 @@ def check_may_load(stamped: Sequence[bytes], config: ClusterConfig) -> None:
 
 
 def restored_batches(config: ClusterConfig, source: RestoreSource) -> Iterator[Batch]:
-    """Yield the writes that turn an empty store into that of `config.worker` of a founder."""
+    """Yield the writes that fill the empty store of one worker of a restored node."""
     first = schema.founding_group(
         config.founders, index=config.rules.first_era + schema.FIRST_INDEX
     )

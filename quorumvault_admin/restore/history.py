@@ -1,8 +1,9 @@
 """The earlier restores of a vault (docs/spec/restore.md, Restoring again).
 
-A list of endings names only its epoch. To apply it, a restore must know from which backups that
-epoch began. The cluster directory is asked first, because the storage's copies are not signed, and
-a second storage may not have them.
+A list of endings says in which epoch it was written, but not from which backups that epoch began. A
+restore must know those backups before it can apply the list. They are named in the cluster files of
+earlier restores. The cluster directory is searched for these files first, because the copies in the
+storage are not signed, and a second storage may not have them.
 """
 
 from __future__ import annotations
@@ -45,7 +46,10 @@ class RestoreHistory:
 
     @classmethod
     def read(cls, repository: Repository, cluster: ClusterFile, directory: Path | None) -> Self:
-        """Follow the replaced cluster files back from `cluster`. A node has no `directory`."""
+        """Collect the earlier restores from `cluster` and the cluster files that it replaced.
+
+        `directory` is None on a node, which has no cluster directory.
+        """
         replaced = _replaced_files(directory, cluster) if directory else {}
         restores, gaps = [], []
         while cluster.restore:

@@ -1,8 +1,9 @@
-"""Checks that the chosen files do not repeat what the options of a restore reject.
+"""Checks that the chosen files do not reapply locks and deletions that the options exclude.
 
-The lists and backups of a restored vault repeat every ending that its restore applied. They are
-sealed, so the repeated endings cannot be told from new ones, and the files must be left out whole.
-A refusal names all the options that do this (docs/spec/restore.md, Restoring again).
+After a restore, the vault's new lists and backups contain every ending (a lock or deletion) that
+this restore applied. These files are sealed, so a later restore cannot tell the inherited endings
+from new ones, and can only leave out whole files. A refusal names all the options that are needed
+for that (docs/spec/restore.md, Restoring again).
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ import datetime as dt
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from cluster.state_machine.restore import AGREEING_SEATS
 from cluster.vault_backup.document import node_of, time_of
-from cluster.vault_backup.ended_list import AGREEING_SEATS
 from quorumvault_admin.errors import ConflictError
 from quorumvault_admin.restore.lists import choose_lists
 from quorumvault_admin.restore.restore_set import RestoreSet, backup_options, latest_life
@@ -32,7 +33,10 @@ _OLDER_THAN_NEW_VAULT: Final = "the backup must have finished before the new vau
 
 @dataclass(frozen=True, slots=True)
 class OptionChecks:
-    """The options of one restore, and `whole`, all the usable backups in its storage."""
+    """Checks the chosen backups and lists of endings against the options of one restore.
+
+    `whole` has all usable backups in the storage.
+    """
 
     history: RestoreHistory
     trust: Trust
@@ -40,7 +44,11 @@ class OptionChecks:
     whole: Sequence[Manifest]
 
     def check_backups(self, best: RestoreSet, *, named: bool) -> list[str]:
-        """Refuse backups that defeat an option, and return warnings about those that may."""
+        """Refuse backups that would defeat an option of the restore, such as --ended-until.
+
+        If a backup may defeat an option but that is not certain, return a warning instead. `named`
+        says whether the operator chose the backups with --backup.
+        """
         warnings = [*self._check_before_cutoff(best, named=named), *self._distrusted_origin(best)]
         if self.revival.moved and not named:
             self._check_moves_not_applied(best)
@@ -53,7 +61,7 @@ class OptionChecks:
         return warnings
 
     def check_lists(self, backups: RestoreSet, lists: ChosenLists) -> None:
-        """Refuse a list that may repeat an ending which the options reject."""
+        """Refuse a list of endings that may reapply locks or deletions that the options exclude."""
         if not (found := self._first_inherited(backups.cluster, lists)):
             return
         decision, options = found
@@ -68,10 +76,11 @@ class OptionChecks:
         )
 
     def _first_inherited(self, cluster: ClusterFile, lists: ChosenLists) -> tuple[str, str] | None:
-        """Return the first rejected decision that a list repeats, and the option that avoids it.
+        """Find the first list that inherits endings which the present options exclude.
 
-        The cutoff needs no check: if it leaves out a list that an earlier restore applied, it also
-        leaves out the lists that were stored after that restore.
+        Return a description of what the earlier restore did, and the option that leaves the list
+        out. The cutoff (--ended-until) needs no check: if it leaves out a list that an earlier
+        restore applied, it also leaves out the lists that were stored after that restore.
         """
         empty = {each.summary.id for each in lists.applied if not each.summary.entries}
         for summary in (each.summary for each in lists.applied):
@@ -93,12 +102,12 @@ class OptionChecks:
         return None
 
     def _check_before_cutoff(self, best: RestoreSet, *, named: bool) -> list[str]:
-        """Refuse a backup that already contains the endings which the cutoff is meant to undo.
+        """Refuse a backup that already contains the endings which --ended-until is meant to undo.
 
-        An id has the time at which its backup began, and no file says when the backup ended.
+        The time at which a backup began is taken from its id.
         """
         newest, cutoff = _newest(best), self.revival.cutoff
-        if cutoff is None or time_of(newest) + PACE_S < cutoff:
+        if cutoff is None or all(self._end_of(each.summary.id) < cutoff for each in best.sources):
             return []
         limit = min(cutoff, time_of(newest))
         older = [each for each in self.whole if time_of(each.summary.id) < limit]
@@ -110,15 +119,31 @@ class OptionChecks:
                 f"backup {newest} is not older than --ended-until, and the locks and deletions in "
                 f"a backup cannot be undone: {use or 'there is no earlier one; give a later time'}"
             )
-        step = f"if it was, {use}" if use else "there is no earlier one"
+        step = "there is no earlier one"
+        if use:
+            step = f"only if it lacks keys that you need, {use}, which loses all later keys"
         warning = (
             f"backup {newest} may have been running at the time of --ended-until, and the locks "
             f"and deletions in it cannot be undone: {step}"
         )
         return [warning]
 
+    def _end_of(self, backup_id: str) -> float:
+        """Return the Unix time at which a backup ended.
+
+        If the backup does not record it, assume that the backup took PACE_S seconds, which is by
+        default the longest time over which a node spreads a backup.
+        """
+        began, ended = time_of(backup_id), self.history.repository.ended_at(backup_id)
+        return began + PACE_S if ended is None else max(began, ended)
+
     def _check_moves_not_applied(self, best: RestoreSet) -> None:
-        """Refuse a backup that lacks moved keys because of a restore that can be redone."""
+        """Refuse a backup from which --with-moved could not bring back the moved keys.
+
+        Moved keys are those that went to a new vault. A backup lacks them if it was made after an
+        earlier restore that left them deleted. The backup is refused only if the backups of that
+        earlier restore still exist, because the operator can then restore from those instead.
+        """
         earlier = self.history.restore_of(best.epoch)
         if earlier is None or earlier.moved_keys or not earlier.ended:
             return
@@ -138,9 +163,9 @@ class OptionChecks:
         )
 
     def _distrusted_origin(self, best: RestoreSet) -> list[str]:
-        """Warn if the backups are of a life that began with the files of distrusted nodes.
+        """Warn if the backups descend from a restore that used files of now distrusted nodes.
 
-        This is no refusal, because the nodes may have become faulty long after that restore.
+        This is only a warning, because the nodes may have become faulty long after that restore.
         """
         without = self.trust.without
         if not without or (earlier := self.history.restore_of(best.epoch)) is None:
@@ -164,6 +189,6 @@ def _newest(backups: RestoreSet) -> str:
 
 
 def _seats_among(cluster: ClusterFile, names: Iterable[str], nodes: Collection[int]) -> int:
-    """Count the seats of those `nodes` that wrote one of the named backups or lists."""
+    """Count the seats of those `nodes` that wrote a backup or list of endings in `names`."""
     authors = set(map(node_of, names)).intersection(nodes)
     return len({each.seat for each in cluster.all_nodes() if each.id in authors})

@@ -1,7 +1,8 @@
-"""The time up to which a restore has every lock and deletion.
+"""Computes the time up to which a restore includes every lock and deletion.
 
-Tenants repeat the deletions after that time, so it may be too early, but never too late. Each
-backup and list counts with the earlier of its two dates, and only if a quorum has confirmed it.
+Tenants repeat the deletions that were made after that time. So the result may be earlier than the
+true time, but must never be later. Each backup and each list of endings has two dates, of which the
+earlier one is used. A backup or list counts only if a quorum has confirmed it.
 """
 
 from __future__ import annotations
@@ -9,8 +10,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from cluster.state_machine.restore import AGREEING_SEATS
 from cluster.vault_backup.document import node_of, time_of
-from cluster.vault_backup.ended_list import AGREEING_SEATS, complete_until
+from cluster.vault_backup.ended_list import complete_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,7 +26,7 @@ if TYPE_CHECKING:
 def known_until(
     backups: RestoreSet, lists: Iterable[EndedList], older: Iterable[Manifest] = ()
 ) -> int | None:
-    """Return that Unix time, or None if it is unknown.
+    """Return the Unix time up to which all locks and deletions are included, or None if unknown.
 
     `older` has further backups, all of whose changes are in `backups`.
     """
@@ -35,7 +37,11 @@ def known_until(
 
 
 def pinned_until(backups: RestoreSet, restore: Restore) -> int | None:
-    """Like `known_until`, for custodians, who have only the ids of the lists."""
+    """Return the Unix time up to which `restore` includes all locks and deletions, if known.
+
+    Unlike `known_until`, this does not read the lists of endings. It uses their ids in the cluster
+    file, which is all that custodians have.
+    """
     seats = {int(each.id): each.seat for each in backups.cluster.all_nodes()}
     by_seat = {}
     for name in sorted(pin.name for pin in restore.ended):

@@ -1,7 +1,8 @@
 """Chooses the lists of endings for a restore (docs/spec/restore.md, Restoring again).
 
-A restore inherits no decision from an earlier one: its lists follow from the storage and from its
-own options. Wherever a lock or deletion may be undone without an option, it warns (I3).
+The choice depends only on the storage and on the options of this restore, not on what an earlier
+restore decided. The restore warns if it may undo a lock or deletion that the operator did not ask
+to undo (I3).
 """
 
 from __future__ import annotations
@@ -31,11 +32,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Revival:
-    """The endings that the operator wants undone. By default there are none.
+    """The locks and deletions that the operator wants undone. By default there are none.
 
     Attributes:
         moved: keys that moved to a new vault after the backup come back.
-        cutoff: the lists that were stored from this Unix time on are left out.
+        cutoff: the lists of endings that were stored from this Unix time on are left out.
 
     """
 
@@ -43,15 +44,16 @@ class Revival:
     cutoff: float | None = None
 
     def leaves_out(self, document_id: str) -> bool:
-        """Whether the backup or list with this id is too late to be used."""
+        """Whether the backup or list with this id dates from the cutoff or after it."""
         return self.cutoff is not None and time_of(document_id) >= self.cutoff
 
 
 @dataclass(frozen=True, slots=True)
 class ChosenLists:
-    """The lists that a restore applies, and those that only its cutoff keeps it from applying.
+    """The lists of endings that a restore applies, and those that --ended-until leaves out.
 
-    `lives` has the earlier restores from the same backups that have lists, by their epochs.
+    The vault may have been restored from the same backups before, and have written more lists
+    afterwards. `lives` has each such earlier restore, by its epoch.
     """
 
     applied: Sequence[EndedList]
@@ -63,7 +65,11 @@ class ChosenLists:
 def choose_lists(
     history: RestoreHistory, trust: Trust, backups: RestoreSet, revival: Revival
 ) -> ChosenLists:
-    """Return the trusted lists that may name locks and deletions from after the backups."""
+    """Choose the lists of endings to apply on top of `backups`.
+
+    A list is a candidate if a trusted node signed it, and if it may contain locks and deletions
+    that happened after the backups were made.
+    """
     repository = history.repository
     found, problems = repository.ended_after(backups.indices, trust.without)
     trusted = _trusted(repository, backups.cluster, trust, found, problems)
@@ -88,10 +94,12 @@ def choose_lists(
 def _presumed(
     history: RestoreHistory, backups: RestoreSet, epoch: int, lists: Sequence[EndedList]
 ) -> Restore | None:
-    """Return a stand-in for a restore that no file describes, if it must have used `backups`.
+    """Reconstruct the missing description of the restore that began `epoch`, or return None.
 
-    That is so if a later restore from these backups has used its lists. Its options are unknown, so
-    the stand-in is a restore that left moved keys deleted.
+    Suppose that a later restore began from `backups`, and used lists of endings that were written
+    in `epoch`. Then the restore of `epoch` must have begun from `backups` too. In any other case,
+    the result is None. The options of the missing restore are unknown, so the result assumes that
+    keys which had moved to a new vault stayed deleted.
     """
     names = {each.summary.id for each in lists if each.summary.epoch == epoch}
     for later in history.restores:
@@ -105,7 +113,7 @@ def _pinned_names(restore: Restore) -> set[str]:
 
 
 def _undone(repository: Repository, epoch: int, restore: Restore | None) -> str:
-    """The warning about a life whose lists are not applied."""
+    """Return the warning that the restore undoes the locks and deletions made in `epoch`."""
     what = f"the locks and deletions in the lists of restore {epoch} are undone"
     if restore:
         options = backup_options(restore.files)
@@ -123,7 +131,10 @@ def _trusted(
     found: Sequence[EndedList],
     problems: list[str],
 ) -> list[EndedList]:
-    """Return the lists that members of the vault have signed, oldest first."""
+    """Return the lists of endings that members of the vault have signed, oldest first.
+
+    For each list that `trust` rejects, the reason is appended to `problems`.
+    """
     # Drop the lists of nodes that the cluster file does not know. Such a list is ignored now, but a
     # replacement node may get that id later. A founder that is loaded after that would count the
     # list, and end up with another state than the other founders.
@@ -142,7 +153,11 @@ def _trusted(
 def _lost_files(
     history: RestoreHistory, since: int, found: Sequence[EndedList], without: Collection[int]
 ) -> Iterator[str]:
-    """Warn of missing files that the restores after the epoch `since` have written or used."""
+    """Yield warnings about missing files of the restores that came after the epoch `since`.
+
+    These files are the cluster files that those restores replaced, and the lists of endings that
+    they used.
+    """
     for epoch in history.gaps:
         if epoch > since:
             yield (
@@ -169,7 +184,7 @@ def _surprises(
     left_out: Sequence[EndedList],
     revival: Revival,
 ) -> list[str]:
-    """Warn of lists that are applied although the operator may expect otherwise."""
+    """Warn if the choice of lists of locks and deletions may not be what the operator expects."""
     names, warnings = {each.summary.id for each in applied}, []
     if revival.cutoff is not None and not left_out:
         warnings.append("--ended-until leaves nothing out, because no usable list is that late")

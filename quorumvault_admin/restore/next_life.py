@@ -20,9 +20,11 @@ from cluster.membership.cluster_file import (
     save,
     split_address,
 )
+from node import withdrawals
 from quorumvault_admin.certs import key_pair
 from quorumvault_admin.create import issue_for_node
 from quorumvault_admin.errors import ConflictError, InvalidInputError, translating
+from quorumvault_admin.restore.known_until import known_until
 from quorumvault_admin.restore.restore_set import next_epoch
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.values import check_destination, join_address, parse_host
@@ -86,11 +88,13 @@ def cluster_file(
     last = before.restore
     pinned = partial(chosen.backups.pinned, chosen.lists, chosen.left_out, moved=moved)
     if last is not UNSET and not again:
-        repeated = pinned(last.epoch, last.nonce)
+        repeated = replace(pinned(last.epoch, last.nonce), time=last.time)
         if (repeated, nodes) == (last, before.nodes):
             return before
     epoch = _free_epoch(repository, before)
-    restore = pinned(epoch, secrets.token_hex(16))
+    # A clock that is behind must not shorten the new week of the hidden keys.
+    now = max(int(time.time()), known_until(chosen.backups, chosen.lists) or 0)
+    restore = replace(pinned(epoch, secrets.token_hex(16)), time=now)
     # A backup may have records of a higher level than its cluster file
     # states, so a restored vault always has the highest level (docs/spec/versions.md, Finalizing).
     after = replace(at_level(before, HIGHEST_LEVEL), nodes=nodes, restore=restore)
@@ -121,7 +125,11 @@ def _free_epoch(repository: Repository, before: ClusterFile) -> int:
 
 
 def check_clock(clock: ClockCheck, chosen: Choice) -> None:
-    """Compare the clock with the backups' certificates, since the directory may be an old copy."""
+    """Check this machine's clock against the dates of the certificates in the backups.
+
+    The certificates in the cluster directory are not enough, because the directory may be an old
+    copy.
+    """
     # A certificate was valid when its node signed, even if a fast clock had issued it.
     clock.against_certificates(
         {
@@ -132,10 +140,11 @@ def check_clock(clock: ClockCheck, chosen: Choice) -> None:
 
 
 def write_node_folders(directory: Path, authority: Authority, cluster: ClusterFile) -> None:
-    """Give each member a new certificate and key in `nodes/<id>/`."""
+    """Give each member a new certificate and key, and the withdrawals, in `nodes/<id>/`."""
     for entry in cluster.nodes:
         folder = directory / "nodes" / str(entry.id)
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         key_pair.exchange(folder, issue_for_node(authority, cluster, entry))
+        withdrawals.add(folder, withdrawals.read(directory))
         if (folder / "cluster.json").exists():  # `member replace` left a copy here
             save(folder / "cluster.json", cluster)

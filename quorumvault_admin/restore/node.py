@@ -94,7 +94,7 @@ _ERRORS: Final[Mapping[type[Exception], type[AdminError]]] = {
 
 @dataclass(frozen=True, slots=True)
 class LoadedBackup:
-    """The files that were read, and the number of records in each state after the restore."""
+    """The backups and lists of endings that a node has read, and its count of records by state."""
 
     chosen: Choice
     states: Mapping[RecordState, int]
@@ -174,7 +174,12 @@ def restore_node(
 
 @dataclass(frozen=True, slots=True)
 class _Loader:
-    """Puts stores into a locked data directory, with a marker and stamps (`node.startup.move`)."""
+    """Loads a node's stores from backups into a locked data directory.
+
+    An earlier load may have used another number of workers. The loader then changes that number
+    with the same marker file and HSM stamps as a node that moves its shards at its start
+    (`node.startup.move`).
+    """
 
     node: NodeConfig
     config: ClusterConfig
@@ -182,10 +187,16 @@ class _Loader:
     token: HsmSettings
     state_key: bytes = field(repr=False)
     stamped: int
-    """The number of workers that the token names: 1, unless an earlier load had more."""
+    """The number of workers for which the HSM token has stamps. It is 1, unless an earlier load
+    used more workers."""
 
     def remove_leftovers(self) -> None:
-        """Raises StoreWrongKeyError, and removes nothing, if another token has made a store."""
+        """Remove the temporary files that an interrupted load has left behind.
+
+        Raises:
+            StoreWrongKeyError: a store was made with another HSM token. Nothing was removed.
+
+        """
         root = self.directory.path
         for file in layout.data_files(root):
             LmdbStore.open(file.parent, self.state_key, map_bytes=self.node.store.map_bytes).close()
@@ -195,7 +206,7 @@ class _Loader:
             shutil.rmtree(aside)
 
     def load(self, source: RestoreSource, at_once: int) -> Mapping[RecordState, int]:
-        """Load the stores, up to `at_once` at a time, and make the token name them."""
+        """Load the stores, up to `at_once` at a time, and give the HSM token a stamp for each."""
         workers, config = self.node.workers, self.config
         paths = layout.store_paths(self.directory.path, workers)
         map_bytes = self.node.store.map_bytes
@@ -221,10 +232,11 @@ def rehearse(
     wanted: Sequence[str],
     progress: Progress = SILENT,
 ) -> LoadedBackup:
-    """Do all that a restore would do now, or with the backups in `wanted`, except for writing.
+    """Rehearse a restore on this node: read and check the backups, but write nothing.
 
-    It takes no lock, so the node may be running. For that node's sake, it reads one shard at a
-    time. The space of the node's stores counts as free.
+    It uses the backups whose ids are in `wanted`, or else those that a restore would choose now. It
+    takes no lock, so the node may be running, and it reads one shard at a time to spare that node.
+    In the check for disk space, the space of the node's present stores counts as free.
     """
     repository = Repository(storage, cluster.cluster_id)
     advice = "make a new backup with 'quorumvault cluster backup', and check the storage"
@@ -252,7 +264,10 @@ def rehearse(
 
 @contextmanager
 def _admin_errors(*, if_damaged: str) -> Iterator[None]:
-    """Translate the errors of the token, the store and the backups; `if_damaged` is the advice."""
+    """Raise the errors of the HSM token, the store and the backups as errors of this library.
+
+    `if_damaged` is the advice to add to the message if a backup is damaged.
+    """
     try:
         with translating(HSM_ERRORS), translating(_ERRORS):
             yield

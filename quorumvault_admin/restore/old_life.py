@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from node.monitoring.verdict import Silent
 from quorumvault_admin.certs import key_pair
-from quorumvault_admin.client import AdminClient
+from quorumvault_admin.client import AdminClient, Denied
 from quorumvault_admin.clock import invalid_dates
 from quorumvault_admin.errors import ConflictError, InvalidInputError
-from quorumvault_admin.https import Rejected
+from quorumvault_admin.https import Rejected, TlsRefused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -28,10 +28,13 @@ if TYPE_CHECKING:
 def check_own_certificate(
     directory: Path, cluster: ClusterFile, authority_key: Path | None
 ) -> None:
-    """Refuse an operator's certificate that is not valid: a healthy vault would look lost."""
+    """Refuse to continue if the operator's certificate has expired or is not valid yet.
+
+    The nodes would reject that certificate, so a healthy vault would look lost.
+    """
     path = directory / "operator" / key_pair.CERT_NAME
     if problem := invalid_dates(str(path), key_pair.certificate(path)):
-        name = key_pair.operator_name(path, cluster.cluster_id, None)
+        name = key_pair.operator_of(path, cluster.cluster_id).name
         words = [str(directory), "--operator", name, "--trust-clock"]
         words += ["--authority-key", str(authority_key)] if authority_key else []
         raise InvalidInputError(
@@ -47,11 +50,13 @@ def find_survivors(
     client = AdminClient.from_directory(directory, cluster.nodes)
     statuses = client.statuses()
     for node, each in statuses.items():
+        if isinstance(each, Denied) and node not in without:
+            raise client.denial(node, each.reason)
         if not isinstance(each, Rejected) or node in without:
             continue
         # A TLS error shows that the node is running. A connection that is merely closed does not,
         # because a proxy in front of a dead node closes it too.
-        if "CERTIFICATE" in each.reason or "ALERT" in each.reason:
+        if isinstance(each, TlsRefused):
             raise ConflictError(
                 f"{client.label(node)} runs, but TLS fails ({each.reason}): renew its certificate "
                 "or use the current directory; to restore without what it has, stop it"

@@ -27,13 +27,16 @@ if TYPE_CHECKING:
 PROGRAM_BYTES: Final = 128 * MIB
 """The memory that the command needs apart from the stores that it writes."""
 BUFFER_BYTES: Final = 32 * MIB
-"""For one store's batches, and for the buffers of its download."""
+"""The memory for one store's batches, and for the buffers of its download."""
 RESERVED_BYTES: Final = 1024 * MIB
-"""Address space beside one store's map, for libraries and for the stacks and heaps of threads."""
+"""The address space that each store needs besides its memory map, for libraries and for the stacks
+and heaps of threads."""
 FILLING_COPIES: Final = 14
-"""How often the made-up attempts of one batch are in memory, which matters at a high limit."""
+"""How many copies of one batch's filler attempts are in memory at once. A restore adds these
+made-up attempts to lower the remaining guesses, and they take much room if the guess limit is
+high."""
 ENDING_BYTES: Final = 700
-"""For one entry of a list of endings, while the seats' entries are compared."""
+"""The memory for one entry of a list of endings, while the lists of the seats are compared."""
 
 
 class NewStore(NamedTuple):
@@ -44,10 +47,10 @@ class NewStore(NamedTuple):
 
 
 def memory_for_one_store(backups: RestoreSet, lists: Sequence[EndedList]) -> int:
-    """Estimate the memory that writing one store takes, rather too high than too low.
+    """Estimate the memory that writing one store takes, erring on the high side.
 
-    That is one shard from each of the two backups that are compared, that shard's endings, and the
-    batches on their way to the disk.
+    The estimate includes one shard from each of the two backups that are compared, that shard's
+    endings, and the batches that wait to be written.
     """
     largest = max(file.size for each in backups.backups for file in each.summary.shards)
     endings = sum(each.summary.entries for each in lists) // backups.cluster.shards

@@ -1,7 +1,7 @@
 """Turns the records of a backup into those of a restored vault (docs/spec/restore.md, Records).
 
-The Rust crate restores the usual records, without the interpreter lock. All others are judged
-here, so every refusal comes from Python, whichever path a record takes.
+For speed, the Rust crate converts ordinary records without holding Python's interpreter lock. It
+leaves all other records to this module, so every refusal of a record is raised here.
 """
 
 from __future__ import annotations
@@ -28,16 +28,19 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class RestoreSource:
-    """What every founder of a restored vault loads. Several threads may read different shards."""
+    """The backed-up records and the endings, by shard, from which a node builds its stores.
+
+    Every node that loads the backup gets the same data. Several threads may read different shards.
+    """
 
     pairs_of: Callable[[ShardId], Pairs]
     """Reads one whole shard into memory."""
-    endings_of: Callable[[ShardId], Mapping[RecordId, restore.Ending]]
+    endings_of: Callable[[ShardId], Mapping[RecordId, restore.Listed]]
     guesses: int
 
 
 class Piece(NamedTuple):
-    """Neighbouring records with which a shard begins its new life, and their ledger rows."""
+    """A run of consecutive records of a restored shard, and their ledger rows."""
 
     records: Pairs
     rows: Pairs
@@ -58,9 +61,9 @@ def restored_pieces(
 
 
 def _split(
-    backed_up: Pairs, endings: Mapping[RecordId, restore.Ending]
-) -> Iterator[tuple[Pairs, Mapping[RecordId, restore.Ending]]]:
-    """Yield slices of the records, each with the endings that belong before or into it."""
+    backed_up: Pairs, endings: Mapping[RecordId, restore.Listed]
+) -> Iterator[tuple[Pairs, Mapping[RecordId, restore.Listed]]]:
+    """Yield slices of the records, each with the endings for its range of record ids."""
     ended, first = sorted(endings), 0
     for start in range(0, len(backed_up), STAGE_RECORDS_PER_BATCH):
         piece = Pairs(backed_up.packed(start, start + STAGE_RECORDS_PER_BATCH))
@@ -78,7 +81,7 @@ def _restored_piece(
     guesses: int,
     shard: ShardId,
     backed_up: Pairs,
-    endings: Mapping[RecordId, restore.Ending],
+    endings: Mapping[RecordId, restore.Listed],
 ) -> Piece:
     records, rows, unusual = usual_restored(
         backed_up,
@@ -93,7 +96,7 @@ def _restored_piece(
     for record_id in sorted({*map(RecordId, unusual), *endings}):
         old = checked_record(backed_up, record_id, shard, config.shards)
         if record_id in endings:
-            old = restore.ended(old, endings[record_id])
+            old = restore.ended(old, endings[record_id], config.limit)
         if old is not None:
             new = _restored(config, guesses, shard, old)
             other_records[record_id] = value = encode_record(new)

@@ -7,6 +7,7 @@ shard files.
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -21,6 +22,7 @@ from cluster.vault_backup.document import BackupDamagedError
 from cluster.vault_backup.ended_list import complete_until
 from cluster.vault_backup.manifest import open_manifest, read_manifest
 from quorumvault_admin.errors import ConflictError
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Sequence
@@ -31,7 +33,7 @@ if TYPE_CHECKING:
 
 DAY_S: Final = 86_400
 FIRST_DAY: Final = 1_767_225_600
-"""2026-01-01 as Unix time."""
+"""The day from which `next_epoch` counts, 2026-01-01, as Unix time."""
 MAX_EPOCH_BY_CLOCK: Final = MAX_EPOCH - 1000
 """Caps the epoch derived from the date, so that a wrong clock leaves room for 1,000 restores."""
 
@@ -105,7 +107,10 @@ class RestoreSet:
         *,
         moved: bool,
     ) -> Restore:
-        """Return the next cluster file's `restore` field, which pins these backups and lists."""
+        """Build the `restore` field for the restored vault's cluster file.
+
+        The field identifies these backups and the lists of endings by their hashes.
+        """
         return Restore(
             epoch=epoch,
             revision=self.cluster.revision,
@@ -131,7 +136,7 @@ def latest_life(cluster: ClusterFile, backups: Sequence[Manifest]) -> RestoreSet
 
 
 def backup_options(files: Iterable[PinnedFile]) -> str:
-    """The options of `cluster restore` that name the backups of these files."""
+    """Return the `--backup` options of `cluster restore` that select the backups of these files."""
     return " ".join(f"--backup {name}" for name in sorted({pin.name for pin in files}))
 
 
@@ -155,11 +160,12 @@ def next_epoch(last: int, now: float) -> int:
 
 
 def open_pinned(key: bytes, cluster: ClusterFile, restore: Restore) -> RestoreSet:
-    """Return the backups pinned in `restore`, after checking them and the rest of `restore`.
+    """Check the cluster file's `restore` field, and return the backups that it names.
 
     Raises:
         BackupDamagedError: one of the backups was not sealed by this vault.
         RestoreMismatchError: the cluster file was edited, or is older than one of the backups.
+        ConflictError: the restore's time is far ahead of this machine's clock.
 
     """
     found = RestoreSet(
@@ -175,6 +181,12 @@ def open_pinned(key: bytes, cluster: ClusterFile, restore: Restore) -> RestoreSe
         raise RestoreMismatchError("pins other files than those of its backups")
     if restore.guesses != guesses_after_restore(cluster.limit):
         raise RestoreMismatchError(f"leaves {restore.guesses} of {cluster.limit} guesses")
+    if cluster.restored_at > time.time() + DAY_S:  # No deleted key would be purged until then.
+        raise ConflictError(
+            f"the restore is dated {timestamp(cluster.restored_at)}, and this machine's clock says"
+            f" {timestamp(time.time())}: nothing was changed. Correct this clock, or correct that"
+            " of the operator's machine and run 'quorumvault cluster restore' with --again"
+        )
     return found
 
 

@@ -1,6 +1,7 @@
-"""Counts the keys that a restore revives by leaving lists out, for the custodians to see.
+"""Counts the locked or deleted keys that a restore brings back, for the custodians to see.
 
-The operator cannot count them, because the lists and the backups are sealed.
+These keys come back because the restore leaves out some lists of endings. The operator cannot count
+them, because the lists and the backups are sealed.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from cluster.snapshots.snapshot_file import SnapshotDamagedError
+from cluster.state_machine.record import shown
 from cluster.state_machine.restore import ended
 from cluster.vault_backup.document import BackupDamagedError
 from cluster.vault_backup.ended_list import agreed_endings
@@ -28,14 +30,17 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class RevivedKeys:
-    """The keys that come back, by what the lists that are left out would have made of them."""
+    """Counts the keys that a restore brings back, by whether they had been locked or deleted."""
 
     locked: int
     deleted: int
 
 
 def require_left_out(repository: Repository, left_out: Iterable[PinnedFile]) -> None:
-    """Fail unless the storage has the lists that a restore leaves out. This needs no key."""
+    """Fail unless the storage has the lists of endings that a restore leaves out.
+
+    This check needs no decryption key.
+    """
     require_storage(repository)
     with _admin_errors():
         for pin in left_out:
@@ -45,7 +50,7 @@ def require_left_out(repository: Repository, left_out: Iterable[PinnedFile]) -> 
 def count_revived(
     repository: Repository, key: bytes, backups: RestoreSet, restore: Restore
 ) -> RevivedKeys:
-    """Count the keys that the nodes will load, and would not load if all lists were applied."""
+    """Count the keys that come back only because the restore leaves out lists of endings."""
     with _admin_errors():
         locks = [record.locked for record in _spared(repository, key, backups, restore)]
     return RevivedKeys(sum(locks), len(locks) - sum(locks))
@@ -67,8 +72,12 @@ def _admin_errors() -> Iterator[None]:
 def _spared(
     repository: Repository, key: bytes, backups: RestoreSet, restore: Restore
 ) -> Iterator[Record]:
-    """Yield each revived record as the lists that are left out would have ended it."""
+    """Yield each record whose key comes back because the restore leaves out lists of endings.
+
+    The record is yielded in the state that it would have if all lists were applied.
+    """
     cluster, moves = backups.cluster, bool(restore.moved_keys)
+    limit = cluster.limit
     applied, every = (
         (repository.pinned_list(pin.name, pin.sha256) for pin in pins)
         for pins in (restore.ended, (*restore.ended, *(restore.left_out or ())))
@@ -86,7 +95,16 @@ def _spared(
                 record = checked_record(pairs, record_id, shard, cluster.shards)
                 if record is None:
                     continue
-                loaded = ended(record, kept[record_id]) if record_id in kept else record
-                otherwise = ended(record, listed[record_id])
-                if loaded.active is not None and otherwise.active is None:
+                loaded = ended(record, kept[record_id], limit) if record_id in kept else record
+                otherwise = ended(record, listed[record_id], limit)
+                if _reach(loaded) > _reach(otherwise):
                     yield otherwise
+
+
+def _reach(record: Record) -> int:
+    """Rank how available a record's key is.
+
+    Return 2 for an active key, 1 for a deleted key that its tenant can bring back, and 0 for no
+    key.
+    """
+    return (record.active is not None) + (shown(record).active is not None)

@@ -25,7 +25,11 @@ if TYPE_CHECKING:
 def find_rivals(
     sources: Sequence[Manifest], whole: Sequence[Manifest], wanted: Sequence[str]
 ) -> list[BackupSummary]:
-    """Return the rivals of `sources`. Fail unless `wanted` leaves all of them out."""
+    """Return the stored backups that are from another history than the chosen `sources`.
+
+    `whole` has all usable backups. If such a rival exists, the operator must have decided between
+    the histories: this function fails unless `wanted` names backups, and none of them is a rival.
+    """
     chosen, rivals = {each.summary.id: each.summary for each in sources}, []
     for other in (each.summary for each in whole):
         if own := next((each for each in chosen.values() if are_rivals(each, other)), None):
@@ -53,9 +57,11 @@ def _undecided(older: BackupSummary, newer: BackupSummary) -> ConflictError:
 def without_rival_lists(
     lists: ChosenLists, sources: Sequence[Manifest], rivals: Sequence[BackupSummary]
 ) -> ChosenLists:
-    """Keep the locks and deletions of another history from destroying the chosen one's keys.
+    """Keep the locks and deletions of a rival history from being applied to the chosen backups.
 
-    Only --ended-until may leave out later lists, because the custodians must consent to that (I3).
+    Lists of endings from before the chosen backups may be dropped from the result, with a warning.
+    A later list that may be from a rival history causes an error instead. Only --ended-until may
+    leave out such a list, because the custodians must consent to that (I3).
     """
     first = min((each.summary for each in sources), key=lambda each: each.not_before)
     # The two dates of a rival may disagree. It then counts both as later and as earlier.

@@ -24,21 +24,24 @@ if TYPE_CHECKING:
     from quorumvault_admin.restore.restore_set import RestoreSet
 
 EMPTY_BYTES: Final = 44
-"""The least that a record takes in a backup."""
+"""The minimum size of a record in a backup."""
 KEY_BYTES: Final = 400
-"""The least that a registration adds to that."""
+"""The minimum number of bytes that a registration adds to a record in a backup."""
 ROW_BYTES: Final = 42
-"""What a store adds to a record of a backup: shard, MAC, LMDB's header, larger era and version."""
+"""How much larger a record is in a store than in a backup. The store adds the shard number, a MAC
+and LMDB's header, and the era and the version are larger."""
 LEDGER_BYTES: Final = 81
 LEDGER_KEY_BYTES: Final = 114
-"""A ledger row in a store, and what a registration adds to it, without attempts."""
+"""The size of a ledger row in a store, and the bytes that a registration adds to that row. Neither
+includes attempts."""
 PAGE_BYTES: Final = 4096
 MARGIN: Final = 1.1
-"""For branch pages, freed pages, and records of unequal size."""
+"""The factor that allows for LMDB's branch pages and freed pages, and for records of unequal
+size."""
 
 
 def stored_bytes(file: ShardFile, limit: int) -> int:
-    """Estimate the pages that a restored shard takes in a store, rather too high than too low."""
+    """Estimate the bytes that a restored shard takes in a store, erring on the high side."""
     key_bytes, filling = max(0, file.size - file.records * EMPTY_BYTES), filling_bytes(limit)
     keys = max(1, min(file.records, key_bytes // KEY_BYTES))
     pages = 0.0
@@ -54,7 +57,9 @@ def stored_bytes(file: ShardFile, limit: int) -> int:
 
 
 def check_room(node: NodeConfig, backups: RestoreSet, replaced: Iterable[Path] = ()) -> list[str]:
-    """Refuse a restore if the map or a disk is too small; returns a warning if the map soon is.
+    """Refuse a restore that does not fit on the disk, or in LMDB's map (`store.map_bytes`).
+
+    Return a warning if the restore fits, but leaves little room in the map.
 
     The space of the files in `replaced` counts as free.
 

@@ -1,4 +1,4 @@
-"""Decides whose backups and lists a restore accepts. It needs no key."""
+"""Decides which nodes' backups and lists of endings a restore accepts. It needs no key."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Trust:
-    """Decides whose backups and lists a restore accepts.
+    """Decides which nodes' backups and lists of endings a restore accepts.
 
     Attributes:
         without: the nodes from which nothing is used.
@@ -62,7 +62,11 @@ class Trust:
 
 
 def outdated(summary: Summary, since: str, copy: str) -> ConflictError:
-    """The error for a document that is newer than the cluster file; `copy` names a newer file."""
+    """Return the error for a backup or list of endings that is newer than the cluster file.
+
+    `since` says what has happened since the cluster file was written, such as "the vault was
+    restored". `copy` names a newer cluster file in the storage.
+    """
     return contradicted(
         f"cluster.json is older than {summary.id} ({since} since): replace it by the newest copy, "
         f"from a node or from the storage's {copy}",
@@ -71,5 +75,8 @@ def outdated(summary: Summary, since: str, copy: str) -> ConflictError:
 
 
 def contradicted(line: str, summary: Summary) -> ConflictError:
-    """The error for a document that stops the restore, and that a faulty node may have written."""
+    """Return the error for a backup or list that stops the restore.
+
+    The message adds how to leave out the node that wrote it, in case that node is faulty.
+    """
     return ConflictError(f"{line}; if node {summary.node} is faulty, restore --without it")

@@ -76,8 +76,9 @@ def prepare_restore(
 ) -> RestorePlan:
     """Turn the directory of `cluster create` into that of the restored vault.
 
-    Steps 1 to 5 only read, so a refusal changes nothing. After an interruption in steps 6 to 8,
-    the directory's `cluster.json` is still the old one, and the function can be called again.
+    All checks come before the first write, so a refusal changes nothing. After an interruption
+    during the writes, the directory's `cluster.json` is still the old one, and the function can be
+    called again.
 
     If `dry_run` is given, nothing is written. `dry_run` is called with the plan before the check
     that refuses a vault with a quorum, so that an operator can also rehearse with a healthy vault.

@@ -6,13 +6,13 @@ files, so a new plan continues an interrupted one. The steps "write", "switch", 
 
     stop_node, start_node, stop_services, start_services
     beside_node ARGUMENTS       quorumvault-local of the wanted release, while the node may run
-    instead_of_node ARGUMENTS   the same with the terminal, while the node is stopped
-    in_node ARGUMENTS           quorumvault-local where the node runs
+    instead_of_node ARGUMENTS   the same program with the terminal, while the node is stopped
+    in_node ARGUMENTS           quorumvault-local, in the environment of the running node
     check_service SERVICE FILE COMMAND   a check of FILE, in a new container of that service
-    try_backup [force]          the backup service's own command, for one turn
+    try_backup [force]          the backup service's own command, run once
 
-`changes` decides what a site file does to the machine. The secrets then move out of the file, so
-the file can be applied again, but cannot install a second machine.
+`changes` decides what a site file does to the machine. The secrets are then removed from the file,
+so it can be applied again, but cannot install a second machine.
 """
 
 from __future__ import annotations
@@ -58,12 +58,12 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 1.0
 ANSWER_S: Final = 10.0
-"""How long a node that has locked its data may take to answer, or to exit."""
+"""How long to wait for a node that has locked its data directory to either answer or exit."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Options:
-    """The operator's arguments."""
+    """The options that the operator has given to `site apply`."""
 
     file: Path | None = None
     package: Path | None = None
@@ -85,13 +85,14 @@ class Plan:
     lines: list[str] = field(default_factory=list)
     steps: list[Step] = field(default_factory=list)
     fingerprint: str = ""
-    """That of the site file, or else of the last one that the machine has applied."""
+    """The fingerprint of the given site file or, if none was given, of the last one that the
+    machine has applied."""
     needs_confirmation: bool = False
     needs_hsm: bool = False
-    """Whether the operator has yet to choose the HSM, for `Apply.choose_hsm`."""
+    """Whether the operator must still choose the HSM. The choice goes to `Apply.choose_hsm`."""
 
     def add(self, line: str, *steps: Step) -> None:
-        """Append steps, and the line that explains them."""
+        """Append steps to the plan, with the line that explains them to the operator."""
         self.lines.append(line)
         self.steps += steps
 
@@ -102,7 +103,7 @@ def compare(host: Host, path: Path, package: Path | None) -> Changes:
 
 
 def plan_files(found: Changes) -> Plan:
-    """Describe what a site file changes."""
+    """Return a plan whose lines describe what a site file changes."""
     plan = Plan(found.identity, fingerprint=found.file.fingerprint)
     plan.needs_confirmation = found.needs_fingerprint
     if found.before and found.kind != "update":
@@ -135,7 +136,7 @@ def plan_files(found: Changes) -> Plan:
 def write_files(
     host: Host, found: Changes, path: Path, report: Callable[[str], None], hsm: str = ""
 ) -> None:
-    """Make the changes. The secrets move out of the site file, so no copy of them is left over."""
+    """Write the changes, and remove the secrets from the site file, so that no copy remains."""
     changes.write(host, found, hsm)
     if (public := found.file.without_secrets()) != found.file:
         try:
@@ -149,7 +150,7 @@ def write_files(
 
 
 def require_installed(host: Host) -> Record:
-    """Return the machine's record, or refuse a step that needs one."""
+    """Return a description of the node or services on the machine; fail if there are none."""
     if (record := installed.read(host)) is None:
         raise refusal(
             f"nothing is installed in {host.folder}",
@@ -167,7 +168,8 @@ class Apply:
         self._report = report
         self._node = host.node_layout()
         self.has_backup = True
-        """The host clears this if the step "try_backup" fails and the other steps go on."""
+        """Whether the services have made a backup. The caller sets this to False if the step
+        "try_backup" fails and the remaining steps are still carried out."""
 
     def plan(self) -> Plan:
         """Check everything that can be checked beforehand, and return the steps."""
@@ -324,7 +326,11 @@ class Apply:
             backup_copy.make(Path(options.backups), self._cluster(), self._node)
 
     def switch(self) -> None:
-        """Select the wanted release. A node's checks are repeated with the written files."""
+        """Write the files that make the machine run the wanted release.
+
+        For a node, first check again that its ports are usable and that the vault can do without
+        the node during a restart.
+        """
         record = require_installed(self._host)
         if record.identity.seat != SERVICES:
             self.check_ports()
@@ -334,14 +340,17 @@ class Apply:
             put(path, data)
 
     def check_ports(self) -> None:
-        """Check the ports again. Compose reports a new service only once its files are written."""
+        """Check the ports again.
+
+        Compose reports the ports of a new service only after the service's files are written.
+        """
         record = require_installed(self._host)
         self._require_ports(record.identity.seat, record)
 
     def finish(self, goal: str = "running") -> None:
-        """Record the start, and wait until the node serves.
+        """Record that the programs were started, and wait until the node serves clients.
 
-        Unless `goal` is "serving", it is enough that the node only waits for other sites.
+        Unless `goal` is "serving", it is enough that the node runs and is waiting for other sites.
         """
         record = require_installed(self._host)
         listening = self._host.listeners(record.identity.seat)
@@ -392,7 +401,7 @@ class Apply:
         self._report("Done: the services run, and the storage has a current backup.")
 
     def look(self, record: Record) -> tuple[bool, quorum.Survey | None]:
-        """Return whether the node runs, and its view of the vault if it answers."""
+        """Return whether the node runs and, if it answers, its report on the state of all nodes."""
         addresses = dict.fromkeys(filter(None, (record.ops, self._host.ops_address())))
         for _ in _polling(ANSWER_S):
             for survey in map(quorum.ask, addresses):
@@ -456,7 +465,10 @@ class Apply:
         return hashlib.sha256(repr([fixed, self._host.start_settings()]).encode()).hexdigest()
 
     def _require_usual_paths(self) -> None:
-        """Otherwise the node would never read the files that this command writes."""
+        """Refuse a node.toml with custom paths for the cluster file, the data or the TLS files.
+
+        With such paths, the node would never read the files that this command writes.
+        """
         node, settings = self._node, self._settings()
         paths = {"cluster_file": node.cluster, "data_dir": node.home / "data"}
         paths |= {f"tls.{name}_file": node.tls / f"{name}.pem" for name in ("ca", "cert", "key")}

@@ -25,7 +25,11 @@ def is_folder(url: str) -> bool:
 
 
 def check(folder: Path, cluster: ClusterFile) -> None:
-    """Refuse a folder that `cluster restore` has not prepared."""
+    """Refuse a folder of backups that was copied before `cluster restore` ran.
+
+    Such a folder lacks the restored vault's cluster file, which that command stores with the
+    backups.
+    """
     if not (folder / f"vault-{cluster.cluster_id}/pinned/restore-{cluster.epoch}.json").exists():
         raise InvalidInputError(
             f"{folder} lacks restore {cluster.epoch} of vault {cluster.name}. Nothing was changed: "

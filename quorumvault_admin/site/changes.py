@@ -41,17 +41,18 @@ from msgspec.structs import replace
 
 from cluster.membership import cluster_file
 from cluster.transport import certificates
-from cluster.transport.certificates import CertificateError, Issued, NodeIdentity, OperatorIdentity
+from cluster.transport.certificates import CertificateError, Issued, NodeIdentity
 from hsm.provisioning import check_package
+from node import withdrawals
 from node.config.tls_files import try_handshake
 from quorumvault_admin import connection_file
 from quorumvault_admin.certs import key_pair
 from quorumvault_admin.clock import GUIDE, invalid_dates
+from quorumvault_admin.create import BACKUP_SERVICE
 from quorumvault_admin.directory import FILE_ERRORS
 from quorumvault_admin.errors import ConflictError, InvalidInputError, translating
 from quorumvault_admin.seats import HSM_ERRORS, seat_of
 from quorumvault_admin.site import installed, tenant_tables
-from quorumvault_admin.site.hand_out import SERVICES_OPERATOR
 from quorumvault_admin.site.host import HSM_STEP, RunningHost
 from quorumvault_admin.site.installed import Identity, Record
 from quorumvault_admin.site.layout import content
@@ -92,18 +93,23 @@ class Changes:
     secret: dict[Path, bytes] = field(repr=False)
     pair: Issued | None
     tables: list[Table]
-    """The tenants' tables to write into node.toml; empty if it keeps what it has."""
+    """The `[[tenants]]` tables to write into node.toml. The list is empty if node.toml keeps its
+    present tables."""
     needs_hsm: bool
     """Whether the machine gets its first node.toml, and with it an `[hsm]` table."""
 
     @property
     def identity(self) -> Identity:
-        """What the machine is afterwards."""
+        """The vault, seat and node that the machine belongs to once the site file is applied."""
         return Identity.of(self.file.cluster, self.file.seat)
 
     @property
     def needs_fingerprint(self) -> bool:
-        """False only if the operator has confirmed this fingerprint, and its files are there."""
+        """Whether the operator must confirm the site file's fingerprint.
+
+        That is unnecessary only if the operator has confirmed it before, and the files that it
+        covers are already on the machine.
+        """
         before, file = self.before, self.file
         if before is None or self.public or self.tables:
             return True
@@ -114,25 +120,32 @@ class Changes:
 
     @property
     def kept_keys(self) -> list[Path]:
-        """The tenants' keys on the machine that differ from the file's, and stay."""
+        """The paths of the tenants' keys that differ from the site file's, but are not replaced."""
         keys = self.file.tenants if self.file.entry else {}
         return [path for path in _other_keys(keys, self.layout.config) if path not in self.public]
 
     @property
     def needs_restart(self) -> bool:
-        """A node reloads certificates and tenants, but not its cluster file."""
+        """Whether the changes take effect only after a restart.
+
+        A node can reload certificates and tenants, but not its cluster file.
+        """
         if self.file.seat == SERVICES:
             return bool(self.public or self.secret or self.pair)
         return self.layout.cluster in self.public
 
 
 def refusal(reason: str, step: str) -> ConflictError:
-    """The error for a file or a step that does not fit the machine."""
+    """Return the error that says why nothing was changed, and what `step` to take next."""
     return ConflictError(f"{reason}. Nothing was changed: {step}")
 
 
 def require_seat(layout: Layout, identity: Identity) -> None:
-    """Refuse to install a node twice, because three such nodes would found an empty vault."""
+    """Refuse to continue if this machine had a node, but the node's cluster file is gone.
+
+    The node must not be installed again, because three nodes without data would create an empty
+    vault.
+    """
     if identity.seat != SERVICES and not layout.cluster.exists():
         raise refusal(
             f"this machine has {identity}, but {layout.cluster} is gone",
@@ -142,15 +155,16 @@ def require_seat(layout: Layout, identity: Identity) -> None:
 
 
 def require_shared_tenants(layout: Layout, record: Record) -> None:
-    """Refuse to go on with tenants that were edited here, if they are the coordinator's."""
+    """Refuse to continue if the coordinator manages the tenants, but they were edited here."""
     if what := tenants_difference(record, layout.config):
         raise _own_tenants(what)
 
 
 def tenants_difference(record: Record, *folders: Path) -> str:
-    """Name what differs from the coordinator's tenants; empty if nothing does.
+    """Describe how the machine's tenants differ from the coordinator's, or return "".
 
-    `folders` have node.toml and the keys. A file in an earlier folder takes precedence.
+    node.toml and the keys are looked for in `folders`. A file in an earlier folder takes
+    precedence.
     """
     if not record.tables or record.identity.seat == SERVICES:
         return ""
@@ -202,7 +216,11 @@ def compare(host: Host, file: SiteFile, name: Path, package: Path | None) -> Cha
 
 
 def _tables(host: Host, file: SiteFile, layout: Layout, before: Record | None) -> list[Table]:
-    """Return the tables to write. They are made up only for a founding node that has none yet."""
+    """Return the `[[tenants]]` tables to write into node.toml, or [] to leave it unchanged.
+
+    If the site file has no tables, default ones are generated, but only at the first installation
+    of one of the vault's original nodes.
+    """
     if not file.tables:
         is_first_day = before is None and file.is_for_founder
         needs_some = isinstance(host, RunningHost) and not tenant_tables.read(layout.settings)
@@ -247,9 +265,10 @@ def _kind(before: Record | None, file: SiteFile, name: Path, layout: Layout) -> 
 
 
 def _is_overtaken_key(file: SiteFile, layout: Layout, before: Record | None) -> bool:
-    """Whether the node learnt of a later change of members while this new key was on its way.
+    """Whether the site file has a new key, but an older cluster file than the machine has.
 
-    No later file has the key, so the machine takes this file, but keeps its cluster file.
+    That happens if the members changed while the file was on its way. No later site file has the
+    key, so the machine accepts this one, but keeps its own cluster file.
     """
     if not (file.key and before and file.written > before.written and layout.cluster.exists()):
         return False
@@ -259,7 +278,7 @@ def _is_overtaken_key(file: SiteFile, layout: Layout, before: Record | None) -> 
 
 
 def _other_keys(keys: dict[str, str], *folders: Path) -> list[Path]:
-    """The files of these tenants' keys that are missing, or have another key."""
+    """Return the paths of the tenants' key files that are missing or differ from `keys`."""
     paths = {_find(f"{name}.pem", folders): key for name, key in keys.items()}
     return [path for path, key in paths.items() if not _has_key(path, key)]
 
@@ -357,14 +376,18 @@ def _pair(
 
 
 def _check_holder(file: SiteFile, der: bytes) -> None:
-    holder = NodeIdentity(file.entry.id) if file.entry else OperatorIdentity(SERVICES_OPERATOR)
+    holder = NodeIdentity(file.entry.id) if file.entry else BACKUP_SERVICE
     found = certificates.peer_identity(der, file.cluster.cluster_id), certificates.restore_mark(der)
     if found != (holder, file.cluster.epoch if file.entry else 0):
         raise CertificateError("it belongs to another machine")
 
 
 def _has_newer_certificate(file: SiteFile, before: Record, path: Path) -> bool:
-    """The machine may have renewed its certificate by itself, with an external CA."""
+    """Whether the site file has a new certificate that should replace the machine's.
+
+    The dates are compared, because the machine may have renewed its certificate by itself, with an
+    external CA.
+    """
     if not file.certificate or file.certified <= before.written:
         return False
     offered = parse_certificates(file.certificate.encode(), "certificate")[0]
@@ -392,6 +415,8 @@ def write(host: Host, changes: Changes, hsm: str) -> None:
         _put_pair(layout, changes.pair)
     if record is None:
         host.configure(changes.file, hsm)
+        with layout.writing(layout.cluster):
+            withdrawals.add(layout.home, changes.file.withdrawn or {})
     file, public = changes.file, dict(changes.public)
     if changes.tables:
         settings = layout.settings

@@ -35,7 +35,8 @@ if TYPE_CHECKING:
     from quorumvault_admin.site.site_file import SiteFile
 
 TEMPLATES: Final = Path(__file__).parents[2] / "deploy"
-"""The image has these files beside the packages, as the repository does."""
+"""The folder with the templates for Compose and Prometheus. It lies next to the Python packages,
+both in the image and in the repository."""
 CONTAINER_USER: Final = (10001, 10001)
 MONITORING_GROUP: Final = 10002
 PROBE_PORT: Final = 9091
@@ -99,9 +100,10 @@ class ComposeHost(RunningHost):
         return Path(os.path.normpath(self.folder / value))
 
     def _folder_in_backup_url(self) -> str:
-        """Return the host's folder that BACKUP_URL names, which must become BACKUP_FOLDER.
+        """Return the host's folder that BACKUP_URL names, to be set as BACKUP_FOLDER instead.
 
-        The result is empty for another storage, and for a path that is mounted in the container.
+        The result is empty if the storage is not a folder, or if the path is already mounted in the
+        container.
         """
         written = (self._env.written("BACKUP_URL") or "").lower()
         schemes = written.split("://")[:-1]  # a quote or a variable may precede a scheme
@@ -165,13 +167,14 @@ class ComposeHost(RunningHost):
         )
 
     def package_name(self, seat: int) -> str:
-        """The name that `quorumvault-local provision` tries first."""
+        """Return the seat package's name, which `quorumvault-local provision` tries first."""
         return f"seat-{seat}.package"
 
     def configure(self, file: SiteFile, hsm: str) -> None:
-        """Set the node's id, and write a node.toml if there is none.
+        """Set the node's id in `.env`, and write a node.toml if there is none.
 
-        Only a new machine gets IPv6, because the firewall of another may not cover it.
+        IPv6 is turned on only for a new machine, because an existing machine's firewall may not
+        cover IPv6.
         """
         is_new = not (self.record.exists() or self._compose_file.exists())
         nodes = [file.entry] if file.entry else file.cluster.nodes
@@ -184,7 +187,10 @@ class ComposeHost(RunningHost):
                 put(path, (_NODE_TOML + hsm_table(hsm, "/run/secrets/pin")).encode())
 
     def repair(self, seat: int) -> None:
-        """Also write a missing Compose file, without which nothing can be validated."""
+        """Repair folders and permissions, and write the Compose file if it is missing.
+
+        Nothing can be validated without a Compose file.
+        """
         super().repair(seat)
         for path in (self.folder / "backup" if seat == SERVICES else self.secrets).iterdir():
             if path.lstat().st_uid != CONTAINER_USER[0]:
@@ -199,7 +205,7 @@ class ComposeHost(RunningHost):
                 put(path, data)
 
     def _bracket_address(self) -> None:
-        """The Compose file appends a port to ADDRESS, so an IPv6 address needs brackets."""
+        """Put brackets around an IPv6 address in ADDRESS, as the Compose file appends a port."""
         if bare := _BARE_IPV6.fullmatch(self._env.written("ADDRESS") or ""):
             put(self._env.path, self._env.with_values({"ADDRESS": f"[{bare[2]}]"}))
 
@@ -211,14 +217,18 @@ class ComposeHost(RunningHost):
                 path.chmod(path.stat().st_mode | needed << 3)
 
     def _address(self, program: str, name: str, port: int) -> tuple[str, int]:
-        """A listener's address. Without a Compose file, it is the one that the new file gives."""
+        """Return a listener's address.
+
+        If there is no Compose file yet, return the address that the listener will have once it is
+        written.
+        """
         found = (
             x.address for x in self._view.listeners() if (x.program, x.name) == (program, name)
         )
         return next(found, None) or (self._env.get("ADDRESS", "127.0.0.1").strip("[]"), port)
 
     def ops_address(self) -> tuple[str, int]:
-        """An override file can change it."""
+        """Return the address of the node's ops listener, which an override file can change."""
         return self._address(NODE, "ops", OPS_PORT)
 
     def _has_monitoring(self) -> bool:
@@ -227,17 +237,25 @@ class ComposeHost(RunningHost):
         return bool({"monitoring", "*"} & {*re.split(" *, *", self._env.get("COMPOSE_PROFILES"))})
 
     def listeners(self, seat: int) -> list[Listener]:
-        """Compose 1.29 also reports the services of a profile that is switched off."""
+        """Return the listeners of the programs that this machine runs.
+
+        The list is filtered, because Compose 1.29 also reports the services of a profile that is
+        switched off.
+        """
         monitors = ("prometheus", "alertmanager") if self._has_monitoring() else ()
         programs = ("probe", *monitors) if seat == SERVICES else (NODE,)
         return [each for each in self._view.listeners() if each.program in programs]
 
     def runs(self, service: str) -> bool:
-        """Compose was asked before this process began."""
+        """Whether the service was running when Compose was asked, before this process began."""
         return service in self._view.running.split()
 
     def service_checks(self) -> list[Step]:
-        """Alertmanager reads a receiver's secret only when it notifies, so amtool does not."""
+        """Return the steps that check the configurations of Alertmanager and Prometheus.
+
+        The files with the receivers' secrets are checked too. amtool does not read them, because
+        Alertmanager reads them only when it sends a notification.
+        """
         if not self._has_monitoring():
             return []
         text = decode_text(content(self._receivers), str(self._receivers))
@@ -254,13 +272,20 @@ class ComposeHost(RunningHost):
         return sorted(self.folder.glob("*compose.override.y*ml"))
 
     def start_settings(self) -> list[bytes]:
-        """The image's id counts too, because a new image may have the old one's name."""
+        """Return the settings whose change requires a restart.
+
+        They include the image's id, because a new image may have the same name as the old one.
+        """
         files = [self._env.path, self._compose_file, self._receivers, *self._overrides()]
         files += sorted(self.folder.glob("prometheus/*rules.yml"))
         return [self._images.id.encode(), os.fsencode(self._view.config), *map(content, files)]
 
     def program_files(self, seat: int) -> dict[Path, bytes]:
-        """The image's name in `.env`, the Compose file, and the files of Prometheus."""
+        """Return the new content of each file that must change for the wanted release.
+
+        The candidates are `.env`, which names the image, the Compose file, and the files of
+        Prometheus.
+        """
         self._require_unedited()
         values: dict[str, str | None] = {"QUORUMVAULT_IMAGE": self._images.name}
         files = {}
@@ -312,7 +337,11 @@ class ComposeHost(RunningHost):
         return files | {folder / name: json.dumps(each).encode() for name, each in targets.items()}
 
     def remarks(self, seat: int) -> list[str]:
-        """Name a change of the image, and settings that will not do what the operator expects."""
+        """Return notes for the operator about this installation.
+
+        They say what it will change, such as the Docker image, and warn about settings that will
+        not work as expected.
+        """
         lines, present = [], self._env.get("QUORUMVAULT_IMAGE")
         if present != self._images.name:
             lines.append(f"use the image {self._images.name}" + (present and f", not {present}"))
@@ -346,7 +375,10 @@ class ComposeHost(RunningHost):
 
 
 def _has_others(folder: Path) -> bool:
-    """Whether a folder has more than backups. It would be handed over to the container's user."""
+    """Whether a folder contains anything other than backups.
+
+    Such a folder is refused, because the container's user would become its owner.
+    """
     return any(not each.name.startswith(("vault-", "lost+found")) for each in folder.iterdir())
 
 

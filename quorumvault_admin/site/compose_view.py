@@ -20,14 +20,16 @@ _ADDRESSES: Final = [
     ("prometheus", "", *_MONITOR),
     ("alertmanager", "", *_MONITOR),
 ]
-"""For each listener: its service, its name, the text before its address, and where it is set."""
+"""For each listener: its service, its name, the text that precedes its address in Compose's output,
+and where the operator sets that address."""
 
 
 class ComposeView(NamedTuple):
-    """Both fields are empty until the machine has a Compose file."""
+    """Compose's output about a project. Both fields are empty while there is no Compose file."""
 
     config: str = ""
-    """The output of `docker compose config`. Every version indents a service by two spaces."""
+    """The output of `docker compose config`. Its parser relies on every version of Compose
+    indenting a service by two spaces."""
     running: str = ""
     """The names of the services that run, separated by white space."""
 

@@ -61,8 +61,8 @@ def generated_settings(
 ) -> list[str]:
     """The lines of node.toml that follow from the package's folders and the cluster file.
 
-    A listener has all addresses, because the machine's own may change. Those in `ipv4_only` get
-    IPv6 only if the cluster file gives them an IPv6 address.
+    Each listener binds to the wildcard address, because the machine's own address may change. The
+    listeners in `ipv4_only` use IPv6 only if the cluster file gives them an IPv6 address.
     """
     lines = [
         f"node_id = {entry.id}",
@@ -108,7 +108,7 @@ def _user(name: str) -> tuple[int, int]:
 
 
 class DebianHost(RunningHost):
-    """The package's folders below `root`."""
+    """A machine that runs the Debian package, with the package's folders below `root`."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root / ETC)
@@ -122,7 +122,7 @@ class DebianHost(RunningHost):
     def node_layout(self) -> Layout:
         """The folders of quorumvault.service."""
         home = self._root / HOME
-        names = ("cluster.json", "data", "tokens", "tls", "seat.package")
+        names = ("cluster.json", "data", "tokens", "tls", "seat.package", "withdrawn.json")
         return Layout(
             home=home,
             tls=home / "tls",
@@ -136,7 +136,10 @@ class DebianHost(RunningHost):
         )
 
     def services_layout(self) -> Layout:
-        """The folders of the two services. The probe's user reads the connection file too."""
+        """Return the folders of the backup service and the probe.
+
+        The probe runs as another user, who must also be able to read the connection file.
+        """
         operator, probe_key = self.folder / "operator", self.secrets / "probe.key"
         return Layout(
             home=self.folder,
@@ -165,7 +168,10 @@ class DebianHost(RunningHost):
         put(path, "\n".join(lines).encode())
 
     def _configure_probe(self, file: SiteFile) -> None:
-        """Only a new machine gets IPv6, because the firewall of another may not cover it."""
+        """Let the probe listen on IPv6 if the machine is new and the vault may use IPv6.
+
+        An existing machine is left unchanged, because its firewall may not cover IPv6.
+        """
         is_decided = self.record.exists() or "PROBE_LISTEN" in self._environment()
         if not is_decided and may_use_ipv6(*file.cluster.nodes):
             path = self.folder / "environment"
@@ -202,13 +208,17 @@ class DebianHost(RunningHost):
                 yield Listener(NODE, parse_address(str(address), setting), setting, name)
 
     def runs(self, service: str) -> bool:
-        """Ask systemd. A service that a package's upgrade is restarting still has its ports."""
+        """Ask systemd whether the service runs.
+
+        A service that is still stopping, as during a package upgrade, counts as running, because it
+        still has its ports.
+        """
         command = ("systemctl", "is-active", f"quorumvault-{service}.service")
         done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
         return done.returncode == 0 or done.stdout.strip() == "deactivating"
 
     def service_checks(self) -> list[Step]:
-        """Refuse a folder that seems to work, but exists only while the service runs."""
+        """Refuse a backup folder in /tmp or /var/tmp, where systemd would delete the backups."""
         url = Path(folder_path(self._environment().get("BACKUP_URL", "")))
         if url.is_relative_to("/tmp") or url.is_relative_to("/var/tmp"):  # noqa: S108 - refused
             raise InvalidInputError(
@@ -218,5 +228,5 @@ class DebianHost(RunningHost):
         return []
 
     def start_settings(self) -> list[bytes]:
-        """The installed release, and the units' environment."""
+        """Return the settings whose change requires a restart: the release and the environment."""
         return [bytes((self._root / RELEASE).readlink()), content(self.folder / "environment")]

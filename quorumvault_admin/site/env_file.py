@@ -14,7 +14,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _PLAIN: Final = re.compile(r"""=\s*(["']?)(?!~)([^"'$\\#]*?)\1(\s+#.*)?\s*""")
-"""The values that every version of Compose reads in the same way, and does not expand."""
+"""Matches the values that every version of Compose reads in the same way, without expanding
+anything in them."""
 
 
 class EnvFile:
@@ -27,12 +28,12 @@ class EnvFile:
         return decode_text(content(self.path), str(self.path), "surrogateescape")
 
     def written(self, name: str) -> str | None:
-        """What follows the name in its last line, or None if there is no such line."""
+        """Return the raw text after `name` in the last line that sets it, or None if none does."""
         lines: list[str] = re.findall(_line(name), self._text())
         return lines[-1] if lines else None
 
     def get(self, name: str, default: str = "") -> str:
-        """Return a value, or refuse one that Compose might understand differently."""
+        """Return a setting's value, or refuse one that Compose might read differently."""
         if (match := _PLAIN.fullmatch(self.written(name) or "=")) is None:
             raise self.refusal(name, "is not a plain value", f"write {name}=VALUE without $ ~ \\ #")
         return match[2] or default

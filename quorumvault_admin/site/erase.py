@@ -26,7 +26,10 @@ if TYPE_CHECKING:
 
 
 def erase(host: Host, *, old: bool, approve: Callable[[str, Sequence[Path]], None]) -> bool:
-    """Return whether there was anything to delete. `approve` gets whose files these are.
+    """Delete the machine's keys and data, or with `old` only those of its earlier nodes.
+
+    Return whether there was anything to delete. `approve` is called first, with the owner's name
+    and the paths.
 
     Raises:
         IncompleteError: something is left; the message says how to remove it.
@@ -80,7 +83,7 @@ def _copies(layout: Layout) -> list[Path]:
 
 
 def _other_data(layout: Layout) -> list[Path]:
-    """The data directories that the operator has placed, and that a node may still be using."""
+    """Return the data directories outside the seat's folders, which a node may still be using."""
     folders = {layout.home / "data"}
     with suppress(InputError):
         own = read_toml(layout.settings, "configuration").get("data_dir")

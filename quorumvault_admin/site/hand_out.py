@@ -1,8 +1,9 @@
 """Writes the site files of a cluster directory into the folder `sites` beside it.
 
-A machine's private key moves from the directory into that machine's file, so the coordinator keeps
-no copy. For that reason no file is ever overwritten: each gets the next version in its name.
-sites.json in the cluster directory records what each machine was sent, and has no secret.
+A machine's private key is moved from the directory into that machine's site file, so the
+coordinator keeps no other copy. For that reason no site file is ever overwritten: each new one has
+the next version number in its name. sites.json in the cluster directory records what each machine
+was sent, and has no secret.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import os
 import re
 import shutil
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
@@ -21,11 +23,13 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from cluster.membership.cluster_file import NAME, NAME_RULE, encode
+from cluster.transport.certificates import SERVICES_OPERATOR
+from node import withdrawals
 from node.config.files import ConfigError
 from node.config.tenants import TenantTable, resolve_tenants
 from quorumvault_admin import connection_file
 from quorumvault_admin.certs import key_pair
-from quorumvault_admin.create import issue_for_operator, write_pair, write_private
+from quorumvault_admin.create import BACKUP_SERVICE, issue_for_operator, write_pair, write_private
 from quorumvault_admin.directory import exclusive, load
 from quorumvault_admin.errors import ConflictError, InvalidInputError
 from quorumvault_admin.probe import ISSUER
@@ -33,6 +37,7 @@ from quorumvault_admin.site import site_file, tenant_tables
 from quorumvault_admin.site.site_file import MAX_TENANTS, SERVICES, SiteFile
 from quorumvault_admin.site.tenant_tables import PROBE, Table
 from quorumvault_engines.durable_file import replace_file, sync_directory
+from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import read_bytes, read_json, read_toml
 from quorumvault_engines.inputs.keys import (
     private_pem,
@@ -48,8 +53,6 @@ if TYPE_CHECKING:
 
 RECORD_NAME: Final = "sites.json"
 SIGNING_KEY_NAME: Final = "sites.key"
-SERVICES_OPERATOR: Final = "services"
-"""The operator's name in the backup service's certificate, and the folder of a new pair for it."""
 _TABLES_HEAD: Final = """\
 # The tenants of all nodes (docs/apps/tokens.md). Never change a name: it is part of each account.
 # The sign-in limits need the claim auth_time in the tenant's tokens.
@@ -63,7 +66,7 @@ class _Tables(Struct, forbid_unknown_fields=True):
 
 
 class _Sent(Struct, frozen=True):
-    """What the last file of a machine had."""
+    """What the last site file that was written for a machine contained."""
 
     fingerprint: str = ""
     node: int = 0
@@ -75,6 +78,9 @@ class _Record(Struct, frozen=True):
     version: int = 0
     written: int = 0
     seats: dict[int, _Sent] = {}
+    tenants: list[str] = []
+    """The names of the tenants in the last site files. The list is empty if those files had no
+    tenant tables, or if release 0.10.0 wrote them."""
 
 
 class Written(NamedTuple):
@@ -95,12 +101,15 @@ def last_certificate(directory: Path, seat: int) -> str:
 
 
 def beside(directory: Path, name: str) -> Path:
-    """A path in the folder that contains the cluster directory."""
+    """Return the path of `name` in the parent folder of the cluster directory."""
     return Path(os.path.normpath(directory / os.pardir / name))
 
 
 def check_ceremony(directory: Path, tenants: Sequence[str]) -> None:
-    """Refuse what would make `finish_ceremony` fail, before any key exists."""
+    """Refuse tenant names and existing files that would make `finish_ceremony` fail.
+
+    Call this before the ceremony creates any key.
+    """
     for name in tenants:
         if not NAME.fullmatch(name) or name in (PROBE, ISSUER) or tenants.count(name) > 1:
             raise InvalidInputError(
@@ -114,7 +123,11 @@ def check_ceremony(directory: Path, tenants: Sequence[str]) -> None:
 
 
 def finish_ceremony(directory: Path, tenants: Sequence[str]) -> list[Written]:
-    """Create the tenants' keys, and leave in a new directory only what the coordinator may keep."""
+    """Create the tenants' keys and the first site files for a new cluster directory.
+
+    The seat packages and the CA's key are then moved out of the directory, so that it has only what
+    the coordinator may keep.
+    """
     cluster = load(directory)
     (directory / "tenants").mkdir()
     for name in (*tenants, PROBE):
@@ -123,7 +136,7 @@ def finish_ceremony(directory: Path, tenants: Sequence[str]) -> list[Written]:
         replace_file(directory / f"tenants/{name}.pem", public_pem(key.public_key()), None)
     tables = _TABLES_HEAD + tenant_tables.as_toml(tenant_tables.first((*tenants, PROBE)))
     replace_file(directory / tenant_tables.SOURCE, tables.encode(), None)
-    pair = issue_for_operator(key_pair.authority(directory), cluster.cluster_id, SERVICES_OPERATOR)
+    pair = issue_for_operator(key_pair.authority(directory), cluster.cluster_id, BACKUP_SERVICE)
     write_pair(directory / SERVICES_OPERATOR, pair)
     written = write(directory)
     shutil.move(directory / "seats", beside(directory, "spare"))
@@ -133,14 +146,32 @@ def finish_ceremony(directory: Path, tenants: Sequence[str]) -> list[Written]:
     return written
 
 
+def new_tenants_without_limits(directory: Path) -> list[str]:
+    """Return the tenants that lack a sign-in limit and were not in the last site files.
+
+    If the tenants of those files are unknown, no tenant counts as new, because the nodes may
+    already be serving all of them.
+    """
+    record = _read_record(directory)
+    known = record.tenants
+    for path in beside(directory, "sites").glob(f"*-v{record.version}.site"):
+        with suppress(InputError):
+            known = known or tenant_tables.names(site_file.read(path).tables)
+    lacking = tenant_tables.without_limits(_tables(directory))
+    return [name for name in lacking if known and name not in known]
+
+
 def write(directory: Path, *, every: bool = False) -> list[Written]:
-    """Write a file for each machine for which something has changed, or for `every` machine."""
+    """Write a site file for each machine whose content has changed, or for `every` machine."""
     with exclusive(directory):
         return write_locked(directory, {}, every=every)
 
 
 def write_locked(directory: Path, signed: Mapping[int, str], *, every: bool) -> list[Written]:
-    """Like `write`, for a caller that has the lock. `signed` has new certificates by seat."""
+    """Write the site files as `write` does, for a caller that has locked the cluster directory.
+
+    `signed` has newly signed certificates to put into the files, by seat.
+    """
     record, cluster = _read_record(directory), load(directory)
     own, tables = connection_file.own_fields(directory), _tables(directory)
     key = _signing_key(directory) if tables else None
@@ -176,7 +207,7 @@ def write_locked(directory: Path, signed: Mapping[int, str], *, every: bool) -> 
     for path, file in written:
         replace_file(path, site_file.encode(file))
     _write_probe_connection(directory, shared)
-    data = msgspec.json.encode(_Record(version, shared.written, sent))
+    data = msgspec.json.encode(_Record(version, shared.written, sent, tenant_tables.names(tables)))
     replace_file(directory / RECORD_NAME, msgspec.json.format(data), None)
     for file in files:  # Only now are the keys safe in another place.
         if (pair := _pair_folder(directory, file)).exists():
@@ -201,8 +232,11 @@ def _for_machine(directory: Path, file: SiteFile, last: _Sent, signed: str) -> S
     if file.entry is None:
         probe_key = read_private_key(beside(directory, f"{PROBE}.key"), "the probe's key")
         return replace(file, probe_key=private_pem(probe_key).decode())
+    is_new_node = file.entry.id != last.node
+    if (is_new_node or file.cluster.epoch) and (withdrawn := withdrawals.read(directory)):
+        file = replace(file, withdrawn=withdrawn)
     package = directory / "seats" / f"seat-{file.seat}.package"
-    if file.entry.id != last.node and package.exists():
+    if is_new_node and package.exists():
         return replace(file, package=read_bytes(package, "seat package"))
     return file
 
@@ -222,7 +256,10 @@ def _read_record(directory: Path) -> _Record:
 
 
 def _signing_key(directory: Path) -> Ed25519PrivateKey:
-    """A lost key is simply replaced. The fingerprint then changes, so each operator is asked."""
+    """Load the key that signs site files, or create it if it is missing.
+
+    A new key changes the files' fingerprint, so each site's operator must confirm it again.
+    """
     if not (path := directory / SIGNING_KEY_NAME).exists():
         replace_file(path, private_pem(Ed25519PrivateKey.generate()), 0o600)
     key = read_private_key(path, "the key that signs site files")
@@ -262,7 +299,10 @@ def _tables(directory: Path) -> list[Table]:
 
 
 def _tenants(folder: Path, named: Mapping[str, str]) -> dict[str, str]:
-    """`named` has the files that the tables name, each with its setting."""
+    """Read the tenants' public keys and CA certificates from a folder, as PEM by name.
+
+    `named` maps each file that the tenant tables mention to the setting that mentions it.
+    """
     found: dict[str, str] = {}
     for path in sorted(folder.glob("[!.]*.pem")):
         if named.get(path.name) == "jwks_ca_file":
@@ -282,7 +322,11 @@ def _tenants(folder: Path, named: Mapping[str, str]) -> dict[str, str]:
 
 
 def _write_probe_connection(directory: Path, file: SiteFile) -> None:
-    """Commands such as `bench` need a tenant's key, and the probe's opens no user's account."""
+    """Write a connection file that signs tokens with the probe's key.
+
+    Commands such as `bench` need a tenant's key, and the probe's key gives no access to any user's
+    account.
+    """
     tenant = {"iss": ISSUER, "kid": None, "alg": "EdDSA", "private_key_file": f"../{PROBE}.key"}
     content = file.connection_content()
     content |= {"ca_file": "ca.pem", "tenant": tenant, "admin": None}

@@ -26,12 +26,12 @@ HSM_STEP: Final = (
 )
 TOKEN_LABEL: Final = "vault"  # noqa: S105 - the name of an HSM token
 NODE_HOME: Final = "/var/lib/quorumvault"
-"""Where the node itself sees `Layout.home`, in a container too."""
+"""The path of `Layout.home` as the node sees it, whether or not the node runs in a container."""
 NODE: Final = "node"
 NODE_LISTENERS: Final = {
     name: f"QUORUMVAULT_LISTEN_{name.upper()}" for name in ("client", "peer", "admin", "ops")
 }
-"""The keys of `[listen]`, each with the variable that takes precedence."""
+"""Maps each key of `[listen]` in node.toml to the environment variable that overrides it."""
 
 Step = tuple[str, ...]
 
@@ -47,30 +47,35 @@ class Listener(NamedTuple):
 
 
 class Host:
-    """A plain folder, from which Helm or `cluster deploy` takes the files."""
+    """A place to which a site file is applied.
+
+    This base class is a plain folder, from which Helm or `cluster deploy` takes the files.
+    """
 
     other_folder = ""
-    """Begins the advice for an empty machine, if an installation can be in another folder."""
+    """The first part of the advice in the error that nothing is installed. A subclass sets it if
+    the installation could be in another folder."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.record = folder / "site.json"
 
     def layout(self, seat: int) -> Layout:
-        """The folders for this seat, or for SERVICES."""
+        """Return the folders of a node, or those of the services if `seat` is SERVICES."""
         return self.services_layout() if seat == SERVICES else self.node_layout()
 
     def node_layout(self) -> Layout:
-        """The folders if this machine has a node."""
+        """Return the folders that this machine uses if it runs a node."""
         return self._flat(self.folder)
 
     def services_layout(self) -> Layout:
-        """The folders if this machine has the backup service and the probe."""
+        """Return the folders that this machine uses if it runs the backup service and the probe."""
         return self._flat(self.folder / "operator")
 
     def _flat(self, tls: Path) -> Layout:
         folder = self.folder
         keys = (tls / name for name in ("cert.pem", "key.pem", "key.pem.old", "pending-key.pem"))
+        others = (folder / name for name in ("seat.package", "probe.key", "withdrawn.json"))
         return Layout(
             home=folder,
             tls=tls,
@@ -78,13 +83,13 @@ class Host:
             config=folder / "config",
             probe_key=folder / "probe.key",
             clients=(folder,),
-            seat=(folder / "cluster.json", *keys, folder / "seat.package", folder / "probe.key"),
+            seat=(folder / "cluster.json", *keys, *others),
             owner=(os.getuid(), os.getgid()),
             owned={folder: 0o700},
         )
 
     def package_name(self, seat: int) -> str:  # noqa: ARG002 - a subclass needs it
-        """The name of the seat package in `Layout.home`."""
+        """Return the file name that the seat package has in the folder `Layout.home`."""
         return "seat.package"
 
     def configure(self, file: SiteFile, hsm: str) -> None:
@@ -95,7 +100,7 @@ class Host:
 
 
 class RunningHost(Host, ABC):
-    """A machine that also starts and stops the programs."""
+    """A host that not only stores the files, but also starts and stops the vault's programs."""
 
     @property
     @abstractmethod
@@ -112,7 +117,7 @@ class RunningHost(Host, ABC):
 
     @abstractmethod
     def runs(self, service: str) -> bool:
-        """Whether this program of the services' machine runs."""
+        """Whether the program with this name is running on the machine."""
 
     @abstractmethod
     def service_checks(self) -> list[Step]:
@@ -120,14 +125,17 @@ class RunningHost(Host, ABC):
 
     @abstractmethod
     def start_settings(self) -> list[bytes]:
-        """The release, and all settings outside node.toml that only a restart applies."""
+        """Return the settings whose change requires a restart.
+
+        These are the release, and the settings outside node.toml that a reload does not apply.
+        """
 
     def program_files(self, seat: int) -> dict[Path, bytes]:  # noqa: ARG002 - a subclass needs it
         """The files that must change for the machine to run the wanted release."""
         return {}
 
     def remarks(self, seat: int) -> list[str]:  # noqa: ARG002 - a subclass needs it
-        """Further lines for the plan."""
+        """Return additional notes and warnings to show to the operator with the plan."""
         return []
 
     def repair(self, seat: int) -> None:
@@ -136,13 +144,16 @@ class RunningHost(Host, ABC):
 
 
 def may_use_ipv6(*nodes: NodeEntry) -> bool:
-    """Whether one of these nodes has a name or an IPv6 address, and not only IPv4 addresses."""
+    """Whether any of these nodes has a host name or an IPv6 address, and so may need IPv6."""
     hosts = (split_address(each)[0] for node in nodes for each in node.addresses.values())
     return any(":" in host or not is_address(host) for host in hosts)
 
 
 def hsm_module(choice: str) -> str:
-    """The PKCS#11 library that an operator has chosen. It needs no quoting in TOML or in a step."""
+    """Return the path of the PKCS#11 library that an operator has chosen.
+
+    A path with special characters is refused, so the result needs no shell quoting.
+    """
     if choice.lower() == "softhsm":
         return SOFTHSM
     if not re.fullmatch(r"(/[\w.+@=,:~-]+)+", choice, re.ASCII):
@@ -155,4 +166,7 @@ def hsm_module(choice: str) -> str:
 
 def hsm_table(module: str, pin_file: str) -> str:
     """The table `[hsm]` of a new node.toml."""
-    return f'[hsm]\nmodule = "{module}"\ntoken_label = "{TOKEN_LABEL}"\npin_file = "{pin_file}"\n'
+    import tomlkit  # noqa: PLC0415 - slow to import
+
+    table = {"module": module, "token_label": TOKEN_LABEL, "pin_file": pin_file}
+    return tomlkit.dumps({"hsm": table})

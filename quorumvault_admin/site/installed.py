@@ -1,8 +1,9 @@
-"""Finds out what a machine is: from the vault's files on it, or else from its record site.json.
+"""Finds out which node or services are installed on a machine.
 
-The files count first, so a machine that was installed or changed by hand needs no record. The
-record lies outside the seat's folder, so it still names the node when that folder's disk is gone.
-The record says what the machine has applied, and has no secret.
+The vault's files on the machine take precedence, so a machine that was installed or changed by hand
+is recognized too. The fallback is the machine's record, site.json, which says what the machine has
+applied and contains no secret. It lies outside the seat's folder, so it still names the node when
+that folder's disk is gone.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ _T = TypeVar("_T")
 
 
 class Identity(Struct, frozen=True):
-    """A node in one life of its vault, or the services' machine, which outlasts a restore."""
+    """Says what a machine is: a certain node of a vault, or the machine of the vault's services.
+
+    A restore changes the identity of a node, but not that of the services' machine.
+    """
 
     name: str
     vault: UUID
@@ -46,7 +50,7 @@ class Identity(Struct, frozen=True):
 
     @classmethod
     def of(cls, cluster: ClusterFile, seat: int, node: int = 0) -> Self:
-        """The present holder of a seat, or the former holder `node`."""
+        """Return the identity of the seat's present node, or of its former node `node` if given."""
         if seat == SERVICES:
             return cls(cluster.name, cluster.cluster_id)
         node = node or next(each.id for each in cluster.nodes if each.seat == seat)
@@ -64,25 +68,26 @@ class Record(Struct, frozen=True):
 
     identity: Identity
     written: int = 0
-    """That of the last site file that was applied."""
+    """The field `written` of the last site file that was applied."""
     tenants: dict[str, str] = {}
-    """The tenants' keys in that file."""
+    """The tenants' keys in the last site file that was applied."""
     started: str = ""
     """A digest of the settings with which the programs were started; empty if it is unknown."""
     ops: tuple[str, int] | None = None
     """The address of the node's ops listener at that start."""
     has_run: bool = False
-    """Whether the node has ever answered. From then on, it must not begin with empty data."""
+    """Whether the node has ever answered a request. Once it has, it must never start with an empty
+    data directory."""
 
     tables: list[Table] = []
-    """The tenants' tables in the last site file."""
+    """The `[[tenants]]` tables of the last site file that was applied."""
     fingerprint: str = ""
-    """That of the last site file. Release 0.5.0 has not recorded it."""
+    """The fingerprint of the last site file. It is empty if release 0.5.0 wrote this record."""
     addresses: list[tuple[str, int]] = []
     """Where the programs listened after their last start; empty if they are unknown."""
 
     def save(self, host: Host) -> None:
-        """Write the record."""
+        """Write this record to the machine's site.json."""
         put(host.record, msgspec.json.format(msgspec.json.encode(self)) + b"\n")
 
 
@@ -119,7 +124,10 @@ def _node(host: Host) -> Identity | None:
 
 
 def _services(host: Host) -> Identity | None:
-    """Before 0.5.0, this machine had no cluster file."""
+    """Identify the services' machine by its connection file, or return None if it has none.
+
+    Before release 0.5.0, that machine had no cluster file.
+    """
     folder = host.services_layout().tls
     if not all((folder / name).exists() for name in ("connection.json", key_pair.CERT_NAME)):
         return None

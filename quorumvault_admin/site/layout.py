@@ -20,22 +20,24 @@ class Layout:
     """The folders of a node, or those of the backup service and the probe."""
 
     home: Path
-    """Has cluster.json, and on a node the seat package and the data directory."""
+    """The folder with cluster.json and, on a node, the seat package and the data directory."""
     tls: Path
-    """Has cert.pem and key.pem."""
+    """The folder with cert.pem and key.pem."""
     ca: Path
     config: Path
-    """Has node.toml and the tenants' keys."""
+    """The folder with node.toml and the tenants' keys."""
     probe_key: Path
     clients: tuple[Path, ...] = ()
-    """Each of these folders gets ca.pem and operator/connection.json."""
+    """The folders that each get a copy of ca.pem and operator/connection.json."""
     seat: tuple[Path, ...] = ()
-    """All that belongs to one node or service. The first entry is or contains cluster.json."""
+    """All paths that belong to the present node or service. The first one is cluster.json or
+    contains it."""
     owner: tuple[int, int]
     owned: Mapping[Path, int]
-    """The folders of `owner` with their modes. That user cannot replace any of them by a link."""
+    """The folders that belong to the user `owner`, with their modes. That user cannot replace any
+    of them by a link."""
     inner: tuple[Path, ...] = ()
-    """Further folders, inside the owned ones."""
+    """Further folders to create, which lie inside the folders of `owned`."""
 
     @property
     def cluster(self) -> Path:
@@ -54,7 +56,7 @@ class Layout:
 
     @property
     def old(self) -> Path:
-        """Has a folder for each earlier node of this machine."""
+        """The folder that has a subfolder for each earlier node of this machine."""
         return self.seat[0].with_name("old")
 
     def make_folders(self) -> None:
@@ -75,7 +77,11 @@ class Layout:
 
     @contextmanager
     def writing(self, path: Path) -> Iterator[None]:
-        """Act as the owner inside the owned folders, where root would follow that user's links."""
+        """Act as the user `owner` in the `with` block, if `path` is in that user's folders.
+
+        The process switches from root to that user, because root would follow any links that the
+        user has placed there.
+        """
         if os.geteuid() != 0 or not any(map(path.is_relative_to, self.owned)):
             yield
             return

@@ -18,10 +18,15 @@ if TYPE_CHECKING:
 def require_usable(
     wanted: Iterable[Listener], last: Sequence[tuple[str, int]], runs: Callable[[str], bool]
 ) -> None:
-    """Refuse an address that the machine lacks, or a port that another program has.
+    """Refuse an address that the machine does not have, or a port that another program uses.
 
-    A program that runs has the ports of `last`, the addresses of its last start. If one of those is
-    free, somebody has started it by hand since, and any port may be its own.
+    A port that is in use is accepted if the vault's own program may be what holds it. That program
+    must be running, which `runs` tells, and the port must be in `last`, the addresses recorded at
+    the last start of the programs.
+
+    If an address in `last` is free, the programs no longer run as they were started then. A running
+    program must have been restarted by hand, perhaps with other ports. In that case, or if `last`
+    is empty, a running program is assumed to hold whichever port it wants.
     """
     are_known = bool(last) and all(_bind(each).taken for each in last)
     for each in wanted:
@@ -40,7 +45,7 @@ def _bind(address: tuple[str, int]) -> PortFacts:
 
 
 def answers(listener: Listener) -> bool:
-    """Whether an HTTP server is there."""
+    """Whether an HTTP server answers at the listener's address."""
     try:
         local_node.get(listener.address, "/-/ready")
     except UnreachableError:

@@ -1,7 +1,7 @@
-"""Deletes files and folders, and says which data is left behind links.
+"""Deletes files and folders, and reports the data that remains because it is behind a link.
 
-No link is followed, because root deletes here, and the node's user can make links to anything. A
-link to data that stays is kept, so that a repeated command finds that data again.
+Links are never followed, because this code runs as root, and the node's user can create links to
+anything. A link whose target remains is kept, so that a repeated command finds that data again.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
 PUBLIC_NAMES: Final = frozenset({"ca.pem", "cert.pem", "cert.pem.old", "cluster.json"})
-"""Other copies of these files may stay."""
+"""The names of files without secrets. Other copies of them need not be deleted."""
 
 
 def files_in(paths: Iterable[Path]) -> Iterator[Path]:
@@ -36,7 +36,8 @@ def files_in(paths: Iterable[Path]) -> Iterator[Path]:
 def remove(paths: Sequence[Path], in_use: Sequence[Path]) -> list[str]:
     """Delete `paths`, and return a sentence for each file that is left.
 
-    What `paths` share with `in_use` belongs to the present node, and does not count as left.
+    A file that is also reachable from `in_use` belongs to the present node, and is not reported as
+    left.
     """
     left = _linked_elsewhere(paths, in_use)
     for path in paths:
@@ -78,7 +79,11 @@ def _linked_elsewhere(paths: Sequence[Path], in_use: Sequence[Path]) -> dict[Pat
 
 
 def _may_have_data(target: Path) -> bool:
-    """A missing target may be on a disk that is not mounted, or outside this container."""
+    """Whether the target of a link may hold data.
+
+    A missing target counts too, because it may be on a disk that is not mounted, or outside this
+    container.
+    """
     return any(files_in([target])) if target.is_dir() else target.is_file() or not target.exists()
 
 

@@ -1,10 +1,11 @@
-"""Renews certificates without a private key travelling.
+"""Renews certificates in such a way that no private key leaves its machine.
 
 A machine makes a key and a PKCS #10 request. The signer takes only the public key and the identity
 from the request. Host names, seat and validity come from the cluster file.
 
-Anybody can write any identity into a request, so the signer says whose it is. The machine's present
-key also vouches for the request, which is enough where the signer says nothing.
+Anybody can write any identity into a request, so the person who signs states which machine sent it.
+The machine also vouches for its request by signing it with its present key. That is enough if the
+person does not state the sender.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from cryptography.x509.oid import NameOID
 from quorumvault_admin.audit.commands import record_command
 from quorumvault_admin.certs import key_pair
 from quorumvault_admin.clock import STRICT, ClockCheck
-from quorumvault_admin.create import issue_for_node, issue_for_operator
+from quorumvault_admin.create import BACKUP_SERVICE, issue_for_node, issue_for_operator
 from quorumvault_admin.directory import FILE_ERRORS, exclusive, load
 from quorumvault_admin.errors import ConflictError, InvalidInputError, translating
 from quorumvault_admin.site import hand_out, site_file
@@ -43,27 +44,32 @@ _END: Final = "-----END CERTIFICATE REQUEST-----"
 
 
 class Request(NamedTuple):
-    """A machine's wish for a certificate."""
+    """A machine's request for a certificate."""
 
     identity: Identity
     key: ec.EllipticCurvePublicKey
 
     @property
     def fingerprint(self) -> str:
-        """What the machine's operator tells the coordinator through a second channel."""
+        """The request's fingerprint, which its sender tells the coordinator by a second channel."""
         der = self.key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
         return site_file.fingerprint(_subject(self.identity).public_bytes() + der)
 
 
 class Received(NamedTuple):
-    """A request as the coordinator has it."""
+    """A certificate request that the coordinator has received, with evidence of its sender.
+
+    A machine vouches for its request by also signing it with its present key.
+    """
 
     path: Path
     request: Request
     is_vouched_for: bool
-    """By the key of the last certificate that was sent to the machine which it names."""
+    """Whether the request is also signed with the key of the last certificate that was sent to the
+    machine that the request names."""
     needs_voucher: bool
-    """False if that key is unknown."""
+    """Whether such a signature is expected. It is not if the machine's last certificate is
+    unknown."""
 
 
 def _voucher_subject(request: Request) -> x509.Name:
@@ -86,7 +92,10 @@ def _subject(identity: Identity) -> x509.Name:
 
 
 def create(layout: Layout, identity: Identity) -> tuple[Request, bytes]:
-    """Return the request and its PEM. The key stays the same until its certificate has arrived."""
+    """Create a certificate request, and return it together with its PEM encoding.
+
+    Repeated requests use the same new key until its certificate has arrived.
+    """
     if not layout.pending_key.exists():
         layout.put(layout.pending_key, private_pem(ec.generate_private_key(ec.SECP256R1())), 0o600)
     key = read_private_key(layout.pending_key, "the pending key")
@@ -165,17 +174,17 @@ def sign(
                 )
         authority = key_pair.authority(directory, authority_key, clock)
         own, vault = directory / "operator", cluster.cluster_id
-        name = key_pair.operator_name(own / key_pair.CERT_NAME, vault, None)
+        operator = key_pair.operator_of(own / key_pair.CERT_NAME, vault)
         approve(received)
         signed = {}
         for seat, request in requests.items():
             holder, key = request
             record_command(directory, "certs sign", holder=str(holder), request=request.fingerprint)
             if seat == SERVICES:
-                issued = issue_for_operator(authority, vault, hand_out.SERVICES_OPERATOR, key=key)
+                issued = issue_for_operator(authority, vault, BACKUP_SERVICE, key=key)
             else:
                 issued = issue_for_node(authority, cluster, cluster.node(holder.node), key=key)
             signed[seat] = issued.cert_pem.decode()
-        record_command(directory, "certs sign", holder=f"operator-{name}")
-        key_pair.exchange(own, issue_for_operator(authority, vault, name))
+        record_command(directory, "certs sign", holder=f"operator-{operator.name}")
+        key_pair.exchange(own, issue_for_operator(authority, vault, operator))
         return hand_out.write_locked(directory, signed, every=False)

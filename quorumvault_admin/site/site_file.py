@@ -1,8 +1,9 @@
 """The file that carries everything from the coordinator to one machine (crypto.md, Site files).
 
 It has data only: no image, path, HSM module or command. The checksum detects damage. A forged file
-is detected only by its fingerprint, which people compare. What differs between machines or between
-renewals cannot be part of the fingerprint, so it is signed with a key that is.
+is detected only by its fingerprint, which people compare. The fingerprint cannot cover fields that
+differ between machines or between renewals. Those fields are signed instead, and the fingerprint
+covers the public key that verifies the signature.
 
 The file is text. Its first line is `MAGIC FORMAT CHECKSUM`, and the rest is a `SiteFile` in JSON.
 The checksum is the SHA-256 of that JSON with LF as line end, in hex. Unknown formats and fields are
@@ -19,10 +20,11 @@ import msgspec
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from cluster.membership import cluster_file
 from cluster.membership.cluster_file import ClusterFile, ClusterFileError, NodeEntry
+from node.withdrawals import Withdrawals  # noqa: TC001 - msgspec reads the annotations
 from quorumvault_admin import connection_file
 from quorumvault_admin.site import tenant_tables
 from quorumvault_admin.site.tenant_tables import PROBE, Table
@@ -41,14 +43,18 @@ FORMATS: Final = ("1", "2")
 MAX_BYTES: Final = 2 * cluster_file.MAX_FILE_BYTES
 MAX_TENANTS: Final = 100
 SERVICES: Final = 0
-"""Stands in place of a seat for the machine with the backup service, the probe and monitoring."""
+"""The seat number that stands for the services' machine, which runs the backup service, the probe
+and monitoring."""
 
 _Time = Annotated[int, Meta(ge=0, lt=2**53)]
 _TenantName = Annotated[str, Meta(pattern=rf"\A{cluster_file.NAME.pattern}\Z")]
 
 
 class ConnectionFields(Struct, frozen=True, forbid_unknown_fields=True):
-    """The only fields of a connection file that travel. Others could name files or hosts."""
+    """The fields of a connection file that a site file carries.
+
+    Other fields are not accepted, because they could name files or hosts.
+    """
 
     nfd_guess: bool
     signing_keys: Any
@@ -64,13 +70,14 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
     """The text of cluster.json, which names the vault, the seat's node and the revision."""
     ca: str
     tenants: Annotated[dict[_TenantName, str], Meta(max_length=MAX_TENANTS)]
-    """The public keys of tenants/NAME.pem. A key that no table names must be Ed25519."""
+    """The tenants' public keys, from the files tenants/NAME.pem. A key that no `[[tenants]]` table
+    mentions must be an Ed25519 key."""
     connection: ConnectionFields
     """The fields of the connection file that cannot be derived from the cluster file."""
     certificate: str = ""
     """The machine's newest certificate."""
     certified: _Time = 0
-    """`written` of the first file that had this certificate."""
+    """The value of `written` in the first site file that contained this certificate."""
     key: str = ""
     """The certificate's key, only in the first file after the coordinator has made that key."""
     package: bytes = b""
@@ -80,8 +87,10 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
     tables: list[Table] = []
     """The `[[tenants]]` of every node. If there are none, each site writes its own. They name no
     file except NAME.pem for a name in `tenants`."""
+    withdrawn: Withdrawals | UnsetType = UNSET
+    """The withdrawn operators, only for a new or restored node, and only if there are any."""
     signer: bytes = b""
-    """The coordinator's Ed25519 public key. A file has it exactly if it has `tables`."""
+    """The coordinator's Ed25519 public key. It is present if and only if the file has `tables`."""
     signature: bytes = b""
     """The signer's signature of all fields except `key`, `package` and `probe_key`."""
 
@@ -106,14 +115,14 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
 
     @property
     def fingerprint(self) -> str:
-        """Covers all that the machines of a vault share, so it is the same in their six files."""
+        """A hash of the fields that all machines share, so it is equal in their site files."""
         shared = [self.cluster_json, self.ca, self.tenants, self.connection]
         shared += [self.tables, self.signer] if self.tables else []
         return fingerprint(msgspec.json.encode(shared, order="sorted"))
 
     @property
     def digest(self) -> str:
-        """Covers every field."""
+        """A hash of the whole file, including the fields that the fingerprint does not cover."""
         return hashlib.sha256(encode(self)).hexdigest()
 
     def connection_content(self) -> dict[str, Any]:
@@ -132,7 +141,10 @@ class SiteFile(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, di
 
 
 def _signed_part(file: SiteFile) -> bytes:
-    """The secrets are left out, because they move out of the file."""
+    """Return the bytes that the signature covers.
+
+    The secrets are left out, because they are removed from the file when it is applied.
+    """
     public = msgspec.structs.replace(file.without_secrets(), signature=b"")
     return MAGIC.encode() + msgspec.json.encode(public, order="sorted")
 
@@ -203,7 +215,10 @@ def _check(file: SiteFile) -> None:
 
 
 def _check_secrets(file: SiteFile) -> None:
-    """Each secret must fit the public fields. The seat package is checked on the machine."""
+    """Check that the file's secrets match its public fields.
+
+    The content of the seat package is checked later, on the machine.
+    """
     if file.key:
         public = load_pem_private_key(file.key.encode(), password=None).public_key()
         chain = parse_certificates(file.certificate.encode(), "its certificate")

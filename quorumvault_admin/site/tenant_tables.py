@@ -1,12 +1,12 @@
-"""The `[[tenants]]` of node.toml, which the coordinator writes once for all nodes.
+"""The `[[tenants]]` tables of node.toml, which the coordinator writes once for all nodes.
 
-A new machine gets only what the coordinator has. So a machine must not have other tables than the
-coordinator's: they would be lost with that machine, and a protection with them.
+A new machine gets only the coordinator's tables. So no machine may have tables of its own: they
+would be lost when that machine is replaced, together with any protection that they configure.
 """
+# ruff: noqa: PLC0415 - tomlkit is slow to import, and most callers only read
 
 from __future__ import annotations
 
-import json
 import re
 import tomllib
 from contextlib import suppress
@@ -25,21 +25,26 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 Table = dict[str, str | int | bool | list[str]]
-"""One table as it is written. `TenantTable` says which keys it may have."""
+"""One `[[tenants]]` table as it is written in TOML. `TenantTable` says which keys it may have."""
 
 SOURCE: Final = "tenants/tenants.toml"
 """The coordinator's tables, in the cluster directory."""
 PROBE: Final = "probe"
 """The name of the probe's key among the tenants' keys."""
 SIGN_IN_LIMITS: Final[Table] = {"max_auth_age_s": 600, "guesses_per_sign_in": 3}
-"""What a new tenant gets (tokens.md, Stolen tokens)."""
+"""The sign-in limits that a new tenant gets by default (tokens.md, Stolen tokens)."""
 _NOTE: Final = f"# Do not edit this table. The coordinator changes it in {SOURCE}.\n"
 _TABLE: Final = r"(?m)^[ \t]*\[\[ *tenants *\]\].*\n(?:(?:[ \t]*(?:#.*)?\n)*[ \t]*[^\s\[#].*\n)*"
-"""A table up to its last key. Later comments belong to whatever follows."""
+"""Matches one `[[tenants]]` table up to its last key. Comments after that key belong to whatever
+follows."""
 
 
 def first(names: Iterable[str]) -> list[Table]:
-    """The tables of a new vault, for these Ed25519 keys. The probe's guards no user's key."""
+    """Return the `[[tenants]]` tables of a new vault, one for each Ed25519 key named in `names`.
+
+    Each table gets the default sign-in limits, except that of the probe, whose tenant has no users
+    to protect.
+    """
     return [
         each if each["iss"] == ISSUER else {"name": each["iss"], **each, **SIGN_IN_LIMITS}
         for each in implied(names)
@@ -47,9 +52,9 @@ def first(names: Iterable[str]) -> list[Table]:
 
 
 def implied(names: Iterable[str]) -> list[Table]:
-    """The tables for which the keys of a site file without tables stand.
+    """Return a default tenant table for each key of a site file that has keys but no tables.
 
-    They have no sign-in limits, because other nodes may serve these tenants already.
+    The tables have no sign-in limits, because other nodes may serve these tenants already.
     """
     return [
         {"iss": ISSUER if name == PROBE else name, "alg": "EdDSA", "public_key_file": f"{name}.pem"}
@@ -58,9 +63,14 @@ def implied(names: Iterable[str]) -> list[Table]:
 
 
 def without_limits(tables: Iterable[Table]) -> list[str]:
-    """The names of the apps' tenants that lack a sign-in limit."""
+    """Return the names of the tenants that lack a sign-in limit, except for the probe's tenant."""
     lacking = (each for each in tables if each["iss"] != ISSUER and SIGN_IN_LIMITS.keys() - each)
-    return list(dict.fromkeys(str(each.get("name", each["iss"])) for each in lacking))
+    return names(lacking)
+
+
+def names(tables: Iterable[Table]) -> list[str]:
+    """The name of each tenant, once."""
+    return list(dict.fromkeys(str(each.get("name", each["iss"])) for each in tables))
 
 
 def key_files(tables: Iterable[Table]) -> dict[str, str]:
@@ -71,12 +81,12 @@ def key_files(tables: Iterable[Table]) -> dict[str, str]:
 
 
 def parse(tables: object) -> frozenset[TenantTable]:
-    """What the tables mean, whatever their order is; raises `msgspec.ValidationError`."""
+    """Parse the tables into a set that ignores their order; raises `msgspec.ValidationError`."""
     return frozenset(msgspec.convert(tables, list[TenantTable]))
 
 
 def are_equal(written: object, tables: Sequence[Table]) -> bool:
-    """Whether what a person has written means the same as `tables`."""
+    """Whether the unvalidated tables `written` are valid, and equivalent to `tables`."""
     try:
         return parse(written) == parse(tables)
     except msgspec.ValidationError:
@@ -84,25 +94,23 @@ def are_equal(written: object, tables: Sequence[Table]) -> bool:
 
 
 def read(path: Path) -> Any:
-    """The tables of a node.toml, which are not validated. A missing file has none."""
+    """Return the unvalidated `[[tenants]]` tables of a node.toml, or [] if the file is missing."""
     return read_toml(path, "configuration").get("tenants", []) if path.exists() else []
 
 
 def as_toml(tables: Iterable[Table], note: str = "") -> str:
     """The text of the tables, each with the comment `note`."""
-    return "\n".join(
-        f"[[tenants]]\n{note}" + "".join(f"{key} = {_value(each[key])}\n" for key in each)
-        for each in tables
-    )
+    import tomlkit
 
-
-def _value(value: object) -> str:
-    """For these types, TOML differs from JSON only in that it forbids a bare DEL."""
-    return json.dumps(value, ensure_ascii=False).replace("\x7f", r"\u007f")
+    return "\n".join(f"[[tenants]]\n{note}{tomlkit.dumps(each)}" for each in tables)
 
 
 def replaced(path: Path, tables: Sequence[Table], *, are_shared: bool) -> bytes:
-    """The content of a node.toml with these tables in place of its own."""
+    """The content of a node.toml with these tables in place of its own.
+
+    tomlkit does not edit the file, because it would join the tables of an array such as `[[sinks]]`
+    that other tables separate, and so move the operator's comments to the wrong tables.
+    """
     before = read_toml(path, "configuration") if path.exists() else {}
     rest = re.sub(_TABLE, "", read_text(path, "configuration") + "\n") if path.exists() else ""
     text = f"{rest.rstrip()}\n\n{as_toml(tables, _NOTE if are_shared else '')}".lstrip()
@@ -116,9 +124,12 @@ def replaced(path: Path, tables: Sequence[Table], *, are_shared: bool) -> bytes:
 
 
 def describe(tables: Sequence[Table]) -> Iterator[str]:
-    """A line of a plan for each issuer of the apps' tokens."""
+    """Yield a line for the plan of `site apply` about each token issuer, except for the probe."""
+    import tomlkit
+
     for table in tables:
         limits = " and ".join(f"{name} = {table[name]}" for name in SIGN_IN_LIMITS if name in table)
         if table["iss"] != ISSUER:
             how = f"with {limits}" if limits else "WITHOUT sign-in limits"
-            yield printable(f"accept the tokens of {_value(table['iss'])} {how}")
+            issuer = tomlkit.item(table["iss"]).as_string()
+            yield printable(f"accept the tokens of {issuer} {how}")

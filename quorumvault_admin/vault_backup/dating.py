@@ -40,10 +40,15 @@ def read_clocks(client: AdminClient) -> tuple[NodeClocks, list[str]]:
 def choose_clock(
     clocks: NodeClocks, repository: Repository, survivor: int | None
 ) -> Callable[[], float]:
-    """Return the nodes' time if three of them contradict this machine's, and otherwise its own.
+    """Return the clock with which to date new backups.
 
-    `survivor` is the node of `--node`. If a slow clock dated its backup before the stored ones, a
-    restore would see two histories. So that node may advance the time up to the newest backup.
+    It is the nodes' time if three nodes disagree with this machine, and otherwise this machine's
+    time.
+
+    `survivor` is the node that `--node` names. If this machine's clock is slow, that node's backup
+    could be dated before the stored ones, and a restore would see two histories. So if that node's
+    clock is ahead, the time is advanced to just after the newest stored backup, but no further than
+    the node's own time allows.
     """
     now = time.time()
     if clocks.correction_s:

@@ -12,7 +12,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from itertools import tee
 from statistics import median_low
 from typing import TYPE_CHECKING, Final
@@ -21,10 +21,10 @@ from urllib.parse import urlencode
 import msgspec
 from msgspec.structs import replace
 
+from cluster.state_machine.restore import AGREEING_SEATS
 from cluster.vault_backup.comparison import Relation
 from cluster.vault_backup.document import BackupDamagedError, new_id, node_of, time_of
 from cluster.vault_backup.ended_list import (
-    AGREEING_SEATS,
     GROWING_ENTRIES,
     MAX_LIST_BYTES,
     read_ended,
@@ -49,7 +49,7 @@ from quorumvault_admin.vault_backup.histories import (
     continues,
     contradict,
 )
-from quorumvault_admin.vault_backup.repository import age_of_newest
+from quorumvault_admin.vault_backup.repository import SMALL_SHARD_BYTES, age_of_newest
 from quorumvault_admin.vault_backup.retention import (
     GRACE_S,
     has_stalled,
@@ -72,7 +72,8 @@ SHARD: Final = StreamLimits(read_s=300.0, total_s=GRACE_S, size=MAX_FILE_BYTES)
 LIST: Final = StreamLimits(read_s=8.0, total_s=50.0, size=MAX_LIST_BYTES)
 MAX_NODE_LIST_BYTES: Final = 4 * MAX_LIST_BYTES
 """The size limit for all stored lists of one node, so that no node can fill the storage. In a large
-vault, it is four times the size of a backup, in which an ended account takes about as much room."""
+vault, the limit is four times the size of a backup instead, because a locked or deleted account
+takes about as much room in a list as in a backup."""
 NEXT_STEPS: Final[Mapping[type[AdminError], str]] = {
     OtherHistoryError: "",
     NoQuorumError: "; if the majority is lost for good, back up each survivor with --node N",
@@ -82,7 +83,8 @@ NEXT_STEPS: Final[Mapping[type[AdminError], str]] = {
 }
 """The advice for each kind of failure. Of several kinds, the one listed first is reported."""
 _REPORTING: Final = threading.Lock()
-"""If a report overtook an earlier one, the nodes would take the newest backup for lost."""
+"""Keeps the reports to the nodes in order. If an older report arrived after a newer one, the nodes
+would conclude that the newest backup is lost."""
 
 
 class _TemporaryFileError(DegradedError):
@@ -91,14 +93,17 @@ class _TemporaryFileError(DegradedError):
 
 @dataclass(slots=True)
 class EndedRound:
-    """The lists that were stored, and why other nodes gave none or outdated lists stay."""
+    """The result of fetching a list of ended registrations from every node.
+
+    `failures` says why a node gave no list, or why outdated lists could not be removed.
+    """
 
     stored: list[EndedSummary] = field(default_factory=list)
     failures: list[AdminError] = field(default_factory=list)
 
     @property
     def complete(self) -> bool:
-        """Whether the stored lists let a restore apply every ending from before this round."""
+        """Whether the stored lists of endings have every lock and deletion up to this round."""
         return sum(each.is_current for each in self.stored) >= AGREEING_SEATS
 
     @property
@@ -121,6 +126,18 @@ def all_failed(what: str, failures: Sequence[AdminError]) -> AdminError:
     return kind(f"no {what} was made{asked}: {first_of_kind[kind]}{NEXT_STEPS[kind]}")
 
 
+def _usual_size(backups: Sequence[BackupSummary]) -> int:
+    return median_low([each.size for each in backups] or [0])
+
+
+def _common_indices(backups: Sequence[BackupSummary]) -> tuple[int, ...]:
+    """Return, for each shard, the log index that all of these backups have reached.
+
+    A restore needs no list for the locks and deletions up to that index.
+    """
+    return tuple(map(min, zip(*(each.indices for each in backups), strict=False)))
+
+
 @dataclass(frozen=True)
 class BackupFetcher:
     """Copies backups from one vault to one storage. The methods may raise StorageError."""
@@ -131,7 +148,8 @@ class BackupFetcher:
     only: int | None = None
     """If set, only this node is asked, and its backup needs no quorum."""
     last_round: set[str] = field(default_factory=set)
-    """The ids of the lists that the previous round stored. Their history is not checked again."""
+    """The ids of the lists that the previous round stored. These lists are not compared with the
+    stored backups again."""
     now: Callable[[], float] = field(kw_only=True)
     """The clock of this run, in Unix time."""
     clock_offset_s: int = 0
@@ -139,7 +157,7 @@ class BackupFetcher:
 
     @cached_property
     def history(self) -> HistoryCheck:
-        """Compares the nodes with the stored backups."""
+        """The object that compares the nodes with the stored backups."""
         return HistoryCheck(self.client, self.repository, self._nodes)
 
     @property
@@ -151,12 +169,13 @@ class BackupFetcher:
     def backup(self, pace_s: float, progress: Progress) -> tuple[BackupSummary, list[AdminError]]:
         """Store a backup; return its summary, and the failures of the nodes that were skipped.
 
-        The nodes take turns: the node after the one that made the newest stored backup is asked
-        first.
+        The nodes are used in rotation: the node after the one that made the newest stored backup is
+        asked first.
         """
         backups = self.repository.backups()
+        self.history.references(backups)
         remove_leftovers(self.repository, backups, self.now())
-        # Only the ids decide, so that no node can take another turn by misstating its time.
+        # Only the ids decide, so that no node can be chosen again by misstating its time.
         past = [each.id for each in backups if time_of(each.id) <= self.now()]
         last = node_of(max(past)) if past else 0
         failures: list[AdminError] = []
@@ -173,7 +192,6 @@ class BackupFetcher:
         repository, backup_id = self.repository, new_id(self.now(), node)
         begin = calls.Begin(backup_id, barrier=self.only is None)
         history = self.history
-        history.references()
         begun = decode(b"".join(self._call(node, begin, CALL)), calls.Begun)
         unfit = {Relation.CONTRADICTS, Relation.BEHIND} if begin.barrier else {Relation.CONTRADICTS}
 
@@ -187,6 +205,7 @@ class BackupFetcher:
         try:
             progress.phase("upload", None)
             self._copy_shards(backup_id, begun, pace_s, progress)
+            repository.storage.put(repository.end_name(backup_id), msgspec.json.encode(self.now()))
             manifest = read_manifest(b"".join(self._call(node, calls.Finish(backup_id), CALL)))
             self._check(manifest, backup_id)
             new = manifest.summary
@@ -210,7 +229,8 @@ class BackupFetcher:
     def _copy_shards(
         self, backup_id: str, begun: calls.Begun, pace_s: float, progress: Progress
     ) -> None:
-        node, stored = node_of(backup_id), 0
+        storage, node, stored = self.repository.storage, node_of(backup_id), 0
+        small: dict[str, bytes] = {}
         for shard in range(begun.shards):
             if has_stalled(backup_id, stored, self.now()):
                 raise DegradedError(
@@ -218,13 +238,22 @@ class BackupFetcher:
                     " in hours; check the network to the node and to the storage"
                 )
             call = calls.FetchShard(backup_id, shard)
-            if begun.takes_pause:  # The node may pause until this shard's turn is over.
-                turn_ends = time_of(backup_id) + pace_s * (shard + 1) / begun.shards
-                call = replace(call, pause_s=max(0.0, turn_ends - self.now()))
-            stored += self._copy_shard(node, call, progress)
+            if begun.takes_pause:  # The node may pause until this shard's time slot ends.
+                slot_ends = time_of(backup_id) + pace_s * (shard + 1) / begun.shards
+                call = replace(call, pause_s=max(0.0, slot_ends - self.now()))
+            stored += self._copy_shard(node, call, progress, small)
+            if len(small) >= storage.parallel_requests or shard == begun.shards - 1:
+                storage.map(lambda each: storage.put(*each), small.items())
+                small.clear()
 
-    def _copy_shard(self, node: int, call: calls.FetchShard, progress: Progress) -> int:
-        """Copy a shard, and return its size. An upload may be rerun, so it needs a file."""
+    def _copy_shard(
+        self, node: int, call: calls.FetchShard, progress: Progress, small: dict[str, bytes]
+    ) -> int:
+        """Copy a shard from a node to the storage, and return its size.
+
+        The shard goes through a temporary file, because an upload may have to be repeated. A small
+        shard is only added to `small`, so that several can be uploaded at once.
+        """
         try:
             with tempfile.TemporaryFile() as file:
                 for piece in self._call(node, call, SHARD):
@@ -232,7 +261,10 @@ class BackupFetcher:
                 size = file.tell()
                 file.seek(0)
                 name = self.repository.shard_name(call.id, call.shard)
-                self.repository.storage.put_file(name, file, size)
+                if size <= SMALL_SHARD_BYTES:
+                    small[name] = file.read()
+                else:
+                    self.repository.storage.put_file(name, file, size)
                 return size
         except OSError as error:
             raise _TemporaryFileError(
@@ -243,13 +275,14 @@ class BackupFetcher:
     # ---- lists of ended registrations
 
     def ended(self) -> EndedRound:
-        """Fetch and store a list from every node that answers."""
-        sizes, done, last = self.repository.ended_sizes(), EndedRound(), {}
+        """Fetch and store a list of ended registrations from every node that answers."""
+        sizes, done, lists = self.repository.ended_sizes(), EndedRound(), {}
+        kept = cache(self._kept)
         for node in self._nodes:
             own = [each for each in sizes if node_of(each) == node]
             used = sum(sizes[each] for each in own)
-            if used < MAX_NODE_LIST_BYTES or used < 4 * self._kept_size():
-                last[node] = self._last_list(own)
+            if used < MAX_NODE_LIST_BYTES or used < 4 * _usual_size(kept()):
+                lists[node] = own
             else:
                 done.failures.append(
                     DegradedError(
@@ -257,40 +290,39 @@ class BackupFetcher:
                         f" node, then delete ended/*-n{node}.json in the storage"
                     )
                 )
-        first = self._kept_indices() if None in last.values() else ()
+        found = self.repository.storage.map(self._last_list, lists.values())
+        last = dict(zip(lists, found, strict=True))
+        first = _common_indices(kept()) if None in last.values() else ()
         known = self.last_round.copy()
         self.last_round.clear()
+
+        def copy(node: int) -> EndedSummary:
+            ended, compared = self._next_list(node, last[node], first, known)
+            self._store_list(ended, compared=compared)
+            return ended.summary
+
         with ThreadPoolExecutor(len(self._nodes)) as pool:
-            asked = {
-                pool.submit(self._next_list, node, last[node], first, known): node for node in last
-            }
+            asked = {pool.submit(copy, node): node for node in last}
             for answer in as_completed(asked):
                 node = asked[answer]
                 try:
-                    ended, compared = answer.result()
+                    done.stored.append(answer.result())
                 except CancelledError:
                     raise
                 except (AdminError, BackupDamagedError) as error:
                     done.failures.append(self._failure(node, error))
-                else:
-                    self._store_list(ended, compared=compared)
-                    done.stored.append(ended.summary)
         done.failures += self._remove_replaced(done.stored, last)
         done.stored.sort(key=lambda each: each.node)
         done.failures.sort(key=str)
         return done
 
     def _kept(self) -> list[BackupSummary]:
-        """The whole backups; none unless two nodes made them, because one may lie."""
+        """Return the summaries of the whole backups in the storage.
+
+        The result is empty unless they come from at least two nodes, because one node may lie.
+        """
         kept = [each.manifest.summary for each in self.repository.backups() if each.manifest]
         return kept if len({each.node for each in kept}) >= AGREEING_SEATS else []
-
-    def _kept_size(self) -> int:
-        return median_low([each.size for each in self._kept()] or [0])
-
-    def _kept_indices(self) -> tuple[int, ...]:
-        """The log indices that all backups reach. A restore needs no list of earlier endings."""
-        return tuple(map(min, zip(*(each.indices for each in self._kept()), strict=False)))
 
     def _last_list(self, ids: Sequence[str]) -> EndedSummary | None:
         for list_id in ids:
@@ -304,8 +336,8 @@ class BackupFetcher:
     ) -> tuple[EndedList, bool]:
         """Fetch a list, and refuse it if it is from another history than the stored backups.
 
-        A failed comparison must not keep locks out of the storage (I3). The second result is False
-        if the next round must compare again.
+        If the comparison cannot be made, the list is accepted, because account locks must still
+        reach the storage (I3). The second result is False if the next round must compare again.
         """
         if last is not None and last.id in known:
             ended = self._list_of(node, last, since)
@@ -333,7 +365,10 @@ class BackupFetcher:
         return ended, compared
 
     def _list_of(self, node: int, last: EndedSummary | None, since: tuple[int, ...]) -> EndedList:
-        """Fetch the list that follows `last`, or one from `since` if the node has none."""
+        """Fetch a node's next list of endings, which continues or replaces the stored list `last`.
+
+        If the node has no stored list, the new one begins at the log indices `since`.
+        """
         if last is not None:
             grows = last.entries < GROWING_ENTRIES and not last.partial
             since = last.since if grows else last.through
@@ -353,7 +388,10 @@ class BackupFetcher:
     def _remove_replaced(
         self, stored: Sequence[EndedSummary], last: Mapping[int, EndedSummary | None]
     ) -> list[AdminError]:
-        """Remove the lists that the new ones include. If that fails, return a warning."""
+        """Remove the old lists of endings whose entries the newly `stored` lists include.
+
+        Return a warning if the removal fails.
+        """
         names = [
             self.repository.ended_name(old.id)
             for new in stored
@@ -367,10 +405,13 @@ class BackupFetcher:
 
     # ---- shared by backups and lists
 
-    def report(self, epoch: int, *, ended: bool) -> float | None:
-        """Tell the nodes what is stored, and return the age of the newest backup of this epoch.
+    def report(self, epoch: int, *, ended: bool, once: bool = False) -> float | None:
+        """Tell the nodes which backups the storage has, and return the age of the newest one.
 
-        An unreachable node is updated by the next report.
+        The age is in seconds, and backups from before `epoch` do not count.
+
+        An unreachable node is updated by the next report. `once` tells the nodes that the report
+        comes from a single command, and not from the backup service.
         """
         if self.only is not None:  # backups made with --node do not count towards the age metric
             return None
@@ -381,20 +422,22 @@ class BackupFetcher:
             body = msgspec.json.encode(calls.Stored(None if age_s is None else int(age_s), ended))
             ids = (each.id for each in for_ids)
             newest, previous = next(ids, None), next(ids, None)
-            listed = calls.Newest(self._storage_digest(), newest, previous, by_name=True)
-            answers = {pool.submit(self._tell, node, body, listed): node for node in self._nodes}
+            listed = calls.Newest(self._storage_digest(), newest, previous)
+            tell = partial(self._tell, body=body, once=once)
+            answers = {pool.submit(tell, node, listed): node for node in self._nodes}
             is_whole = cache(self.repository.is_whole)
             for answer in as_completed(answers):
                 if wanted := answer.result():
                     whole = ",".join(each for each in wanted if is_whole(each))
                     gone = ",".join(each for each in wanted if not is_whole(each))
                     checked = replace(listed, whole=whole, gone=gone)
-                    pool.submit(self._tell, answers[answer], body, checked)
+                    pool.submit(tell, answers[answer], checked)
         return age_s
 
-    def _tell(self, node: int, body: bytes, found: calls.Newest) -> list[str]:
-        """Send one report, and return the backups that the node wants to be asked for by name."""
+    def _tell(self, node: int, found: calls.Newest, *, body: bytes, once: bool) -> list[str]:
+        """Send a report to one node, and return the ids of the backups that it wants checked."""
         fields = msgspec.structs.asdict(found) | {calls.Stored.CLOCK_OFFSET: self.clock_offset_s}
+        fields[calls.Stored.ONCE] = int(once)
         query = urlencode({name: value for name, value in fields.items() if value})
         answer = self.client.call(node, "POST", f"{calls.Stored.PATH}?{query}", body)
         with suppress(Unintelligible):
@@ -403,7 +446,11 @@ class BackupFetcher:
         return []
 
     def _storage_digest(self) -> str:
-        """One path names another folder on each machine, so the machine's name is included."""
+        """Return a hash that identifies the storage.
+
+        For a local folder it includes the host name, because the same path is a different folder on
+        each machine.
+        """
         storage = self.repository.storage
         host = socket.gethostname() if storage.folder else ""
         return hashlib.sha256(repr((host, storage.place())).encode()).hexdigest()[:16]

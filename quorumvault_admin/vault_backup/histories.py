@@ -1,6 +1,7 @@
 """Keeps the backups of two histories of a vault apart (docs/spec/vault-backup.md, Histories).
 
-The command has no key. It compares the plain summaries itself, and asks nodes to compare records.
+The backup command cannot decrypt backups. It compares their unencrypted summaries itself, and asks
+the nodes to compare the records.
 """
 
 from __future__ import annotations
@@ -10,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from cluster.state_machine.restore import AGREEING_SEATS
 from cluster.vault_backup.comparison import Relation, totals_contradict
-from cluster.vault_backup.ended_list import AGREEING_SEATS
 from cluster.vault_backup.manifest import reaches
 from node.monitoring.untrusted import Unintelligible, decode
 from node.vault_backup import calls
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 
     from cluster.vault_backup.manifest import BackupSummary
     from quorumvault_admin.client import AdminClient
-    from quorumvault_admin.vault_backup.repository import Repository
+    from quorumvault_admin.vault_backup.repository import Repository, VaultBackup
 
 GUIDE: Final = "docs/operate/backups.md#two-histories"
 
@@ -53,15 +54,17 @@ class HistoryCheck:
         self._lock = threading.Lock()
         self._references: list[BackupSummary] | None = None
 
-    def references(self) -> list[BackupSummary]:
-        """The most advanced backups of up to three nodes, as they were at the first call.
+    def references(self, backups: Sequence[VaultBackup] | None = None) -> list[BackupSummary]:
+        """Return the backups with which nodes are compared: the most advanced of up to three nodes.
 
-        Call it before a node asks its quorum. The node must then have all changes of these backups.
+        The result of the first call is cached. Make that call before a node confirms its state with
+        a quorum, so that an honest node is sure to have all changes of these backups. A caller that
+        has just read the stored `backups` can pass them.
         """
         with self._lock:
             if self._references is None:
-                stored = (each.manifest for each in self._repository.backups())
-                whole = [each.summary for each in stored if each]
+                stored = self._repository.backups() if backups is None else backups
+                whole = [each.manifest.summary for each in stored if each.manifest]
                 # A backup without records fits every history, so it must not outvote the others.
                 whole = [each for each in whole if each.records] or whole
                 best: dict[int, BackupSummary] = {}
@@ -71,9 +74,12 @@ class HistoryCheck:
             return self._references
 
     def require(self, node: int, fits: Callable[[BackupSummary], bool]) -> None:
-        """Refuse a node that does not fit two of the references, or the only one.
+        """Refuse a node whose state is from another history than the stored backups.
 
-        So a forged backup among honest ones cannot stop the backups of the vault.
+        `fits` says whether the node's state agrees with a backup, and is called for each backup
+        that `references` returns. The node is refused if it conflicts with two of them, or with the
+        only one. Two conflicts are required so that one forged backup among honest ones cannot stop
+        further backups.
         """
         references = self.references()
         others = [each for each in references if not fits(each)]
@@ -88,7 +94,11 @@ class HistoryCheck:
     def relation(
         self, node: int, backup: BackupSummary, limit_s: float = calls.COMPARE_S
     ) -> Relation:
-        """Let a node compare the backup's fullest shard with its own; raises AdminError."""
+        """Ask a node how its state relates to a backup; raises AdminError.
+
+        The node compares the backup's shard that has the most records with its own copy of that
+        shard.
+        """
         file = max(backup.shards, key=lambda each: each.records)
 
         def ask(head: bytes, limit_s: float) -> Relation:
@@ -106,7 +116,10 @@ class HistoryCheck:
         return relation
 
     def verdict(self, backup: BackupSummary) -> Relation:
-        """How the vault relates to a backup. It is BEHIND if too few nodes can answer for it."""
+        """Ask the nodes whether the vault continues the history of a backup.
+
+        The result is BEHIND if too few nodes answer and have caught up with the backup.
+        """
         needed, answers = min(AGREEING_SEATS, len(self._nodes)), []
         for node in self._nodes:
             try:

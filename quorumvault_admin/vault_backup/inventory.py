@@ -12,6 +12,7 @@ from quorumvault_admin.vault_backup.repository import (
     BackupState,
     Repository,
     VaultBackup,
+    age_among,
     vaults_in,
 )
 from quorumvault_admin.vault_backup.retention import has_stalled
@@ -47,7 +48,10 @@ def are_rivals(one: BackupSummary, other: BackupSummary) -> bool:
 
 
 def history_breaks(backups: list[VaultBackup]) -> dict[str, str]:
-    """The id of each whole backup that does not continue the one before it, and that one's id."""
+    """Find the whole backups that are not from the same history as the backup before them.
+
+    The result maps the id of each such backup to the id of the backup before it.
+    """
     whole = (each.manifest.summary for each in backups if each.manifest)
     return {newer.id: older.id for newer, older in pairwise(whole) if are_rivals(newer, older)}
 
@@ -77,11 +81,10 @@ def check_backups(
         if not any(each.manifest for each in backups):
             raise NotFoundError(f"vault {repository.cluster_id} has no whole backup: {MAKE_ONE}")
         if max_age_h is not None:
-            _require_recent(repository, max_age_h, now)
+            _require_recent(repository, age_among(backups, now), max_age_h)
 
 
-def _require_recent(repository: Repository, max_age_h: float, now: float) -> None:
-    age_s = repository.age_s(now)
+def _require_recent(repository: Repository, age_s: float | None, max_age_h: float) -> None:
     if age_s is None or age_s > max_age_h * 3600:
         newest = (
             "those of --node do not count" if age_s is None else f"the newest: {duration(age_s)}"

@@ -1,4 +1,7 @@
-"""One run of the vault's backup: store a backup, remove old ones, and store the nodes' lists."""
+"""One run of the vault's backup.
+
+A run stores a backup, removes old ones, and stores each node's list of ended registrations.
+"""
 
 from __future__ import annotations
 
@@ -73,20 +76,21 @@ class BackupJob:
         """Store a backup, remove old ones, and store each node's list of ended registrations."""
         with self.fetcher() as fetcher:
             summary, failures = self.store_backup(fetcher, progress)
-            fetcher.report(summary.epoch, ended=False)  # before its predecessor may be removed
+            # Report the backup before its predecessor may be removed.
+            fetcher.report(summary.epoch, ended=False, once=True)
             progress.phase("clean", None)
             pruned = self.prune(fetcher)
             ended = fetcher.ended()
-            fetcher.report(summary.epoch, ended=ended.complete)
+            fetcher.report(summary.epoch, ended=ended.complete, once=True)
         return BackupResult(summary, failures, pruned, ended)
 
-    def store_lists(self) -> tuple[EndedRound, float | None]:
+    def store_lists(self, *, once: bool = False) -> tuple[EndedRound, float | None]:
         """Store only the lists of ended registrations; also return the newest backup's age."""
         with self.fetcher() as fetcher:
             ended = fetcher.ended()
             if not ended.stored:
                 raise all_failed("list of ended registrations", ended.failures)
-            return ended, fetcher.report(ended.epoch, ended=ended.complete)
+            return ended, fetcher.report(ended.epoch, ended=ended.complete, once=once)
 
     def store_backup(
         self, fetcher: BackupFetcher, progress: Progress = SILENT
@@ -103,7 +107,7 @@ class BackupJob:
         return fetcher.backup(self.pace_s, progress)
 
     def prune(self, fetcher: BackupFetcher) -> Pruned:
-        """Remove the backups and lists that are no longer needed."""
+        """Remove the backups and the lists of endings that are no longer needed."""
         return prune(fetcher.repository, self.keep, fetcher.history.verdict, fetcher.now())
 
     def connect(self) -> tuple[AdminClient, UUID]:

@@ -1,6 +1,6 @@
 """The backups of one vault in a storage (docs/spec/vault-backup.md).
 
-    vault-<cluster id>/backups/<id>/shard-000 …, cluster.json, backup.json
+    vault-<cluster id>/backups/<id>/shard-000 …, shard-end, cluster.json, backup.json
     vault-<cluster id>/ended/<id>.json
     vault-<cluster id>/pinned/<id>.backup, <id>.json, restore-<epoch>.json
 
@@ -15,8 +15,11 @@ from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import compress
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
+
+import msgspec
 
 from cluster.transport.certificates import CLOCK_SKEW
 from cluster.vault_backup.document import (
@@ -38,11 +41,16 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Sequence
 
     from cluster.vault_backup.manifest import BackupSummary
+    from cluster.vault_backup.shard_file import ShardFile
     from quorumvault.storage.client import Storage
     from quorumvault_engines._engines import Pairs
 
+SMALL_SHARD_BYTES: Final = 2 << 20
+"""Files up to this size are transferred many at a time, because round trips take most of their
+time. A larger one fills the link by itself."""
+
 _VAULT: Final = re.compile(r"vault-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
-_BACKUP_FILE: Final = r"/(?:backup\.json|cluster\.json|shard-[0-9]{3})"
+_BACKUP_FILE: Final = r"/(?:backup\.json|cluster\.json|shard-(?:[0-9]{3}|end))"
 
 
 class BackupState(StrEnum):
@@ -68,7 +76,7 @@ class VaultBackup:
 
     @property
     def not_before(self) -> float:
-        """When the backup began, at the earliest."""
+        """The earliest Unix time at which the backup can have begun."""
         return self.manifest.summary.not_before if self.manifest else time_of(self.id)
 
 
@@ -99,9 +107,24 @@ class Repository:
         """The name of a shard's file in the storage."""
         return f"{self.root}/backups/{backup_id}/shard-{shard:03}"
 
+    def end_name(self, backup_id: str) -> str:
+        """The name of the file that holds the time by which all shards of a backup were read.
+
+        That file is removed together with the shards.
+        """
+        return f"{self.root}/backups/{backup_id}/shard-end"
+
+    def ended_at(self, backup_id: str) -> float | None:
+        """Return the Unix time by which all shards were read, or None if that is unknown."""
+        try:
+            return msgspec.json.decode(self.storage.get(self.end_name(backup_id), 64), type=float)
+        except (NotThere, Damaged, msgspec.DecodeError):
+            return None
+
     def backups(self) -> list[VaultBackup]:
         """All backups, newest first; reads no shard file."""
-        found = (self._judge(*each) for each in self._list("backups", _BACKUP_FILE).items())
+        listed = self._list("backups", _BACKUP_FILE).items()
+        found = self.storage.map(lambda each: self._judge(*each), listed)
         return sorted(found, key=lambda each: each.not_before, reverse=True)
 
     def age_s(self, now: float, epoch: int = 0) -> float | None:
@@ -112,16 +135,15 @@ class Repository:
         return age_of_newest(self.confirmed(now), now, epoch)
 
     def confirmed(self, now: float) -> Iterator[BackupSummary]:
-        """The whole backups that a quorum confirmed, newest first; each is read when it is due."""
-        for backup_id, sizes in self._list("backups", _BACKUP_FILE).items():
-            manifest = self._judge(backup_id, sizes).manifest
-            # Ignore a backup dated in the future: it would hide that backups have stopped.
-            is_past = time_of(backup_id) < now + CLOCK_SKEW.total_seconds()
-            if manifest and manifest.summary.barrier and is_past:
-                yield manifest.summary
+        """Yield the whole backups that a quorum confirmed, newest first, reading them lazily."""
+        listed = self._list("backups", _BACKUP_FILE).items()
+        return _confirmed((self._judge(*each) for each in listed), now)
 
     def is_whole(self, backup_id: str) -> bool:
-        """Ask for each file of a backup by name, because a listing may be outdated."""
+        """Whether a backup has a signed `backup.json`, and all of its files in the right sizes.
+
+        The storage is asked for each file by name, because a listing may be outdated.
+        """
         return self._judge(backup_id, {}).manifest is not None
 
     def _judge(self, backup_id: str, sizes: dict[str, int]) -> VaultBackup:
@@ -153,7 +175,10 @@ class Repository:
         return VaultBackup(backup_id, BackupState.WHOLE, manifest)
 
     def check_place(self, summary: Summary, document_id: str) -> None:
-        """Raise BackupDamagedError unless the document is this vault's and has this id."""
+        """Check that a backup or list of endings belongs to this vault and has the expected id.
+
+        Otherwise the file is stored in the wrong place, and BackupDamagedError is raised.
+        """
         if summary.cluster_id != self.cluster_id:
             raise BackupDamagedError(
                 f"{document_id} belongs to another vault, {summary.cluster_id}"
@@ -165,9 +190,15 @@ class Repository:
         """Read each shard file and compare its hash, without a key; raises BackupDamagedError."""
         summary = manifest.summary
         progress.phase("check", summary.size)
-        for file in summary.shards:
+
+        def read(file: ShardFile) -> None:
             for piece in checked(summary.id, file, self._pieces(summary.id, file.shard)):
                 progress.advance(len(piece))
+
+        self.storage.map(read, (each for each in summary.shards if each.size <= SMALL_SHARD_BYTES))
+        for file in summary.shards:
+            if file.size > SMALL_SHARD_BYTES:
+                read(file)
 
     def read_shard(self, key: bytes, manifest: Manifest, shard: int) -> Pairs:
         """The records of a shard; raises BackupDamagedError."""
@@ -201,19 +232,22 @@ class Repository:
     # ---- lists of ended registrations
 
     def ended_name(self, list_id: str, *, pinned: bool = False) -> str:
-        """The name of a list in the storage, or of the copy that a restore made."""
+        """Return the name of a list of endings in the storage.
+
+        With `pinned`, return the name of the copy that a restore made of that list.
+        """
         return f"{self.root}/{'pinned' if pinned else 'ended'}/{list_id}.json"
 
     def ended_ids(self) -> list[str]:
-        """The ids of all lists, newest first."""
+        """Return the ids of all stored lists of endings, newest first."""
         return list(self.ended_sizes())
 
     def ended_sizes(self) -> dict[str, int]:
-        """The size of each list in bytes, keyed by id, newest first."""
+        """Return the size in bytes of each stored list of endings, by id, newest first."""
         return {name: sum(sizes.values()) for name, sizes in self._list("ended", r"\.json").items()}
 
     def ended_list(self, list_id: str, *, pinned: bool = False) -> EndedList:
-        """One list; raises BackupDamagedError, also if it is missing."""
+        """Read one list of endings; raises BackupDamagedError if it is damaged or missing."""
         name = f"list {list_id} of ended registrations"
         try:
             data = self.storage.get(self.ended_name(list_id, pinned=pinned), MAX_LIST_BYTES)
@@ -226,12 +260,15 @@ class Repository:
         return ended
 
     def has_list(self, list_id: str) -> bool:
-        """Whether the storage has a list or its pinned copy, damaged or not."""
+        """Whether the storage has this list of endings or a restore's copy, damaged or not."""
         names = (self.ended_name(list_id, pinned=pinned) for pinned in (True, False))
         return any(self.storage.size(name) is not None for name in names)
 
     def pinned_list(self, list_id: str, sha256: str) -> EndedList:
-        """Read the pinned copy of a list, or the original if this storage has no whole copy."""
+        """Read a list of endings that a restore uses, and check that it has the hash `sha256`.
+
+        The copy that the restore made is read, or the original if this storage has no intact copy.
+        """
         copied = self.storage.size(self.ended_name(list_id, pinned=True)) is not None
         found = self._original_or_copy(list_id, copied=copied)
         if found.sha256 != sha256:
@@ -239,15 +276,24 @@ class Repository:
         return found
 
     def whole(self, ended: EndedList) -> EndedList:
-        """The list of which `ended` is the `outline`; raises BackupDamagedError."""
+        """Return a list of endings with its contents.
+
+        The list is read again if `outline` has dropped its contents to save memory.
+
+        Raises:
+            BackupDamagedError: the stored list is damaged or missing.
+
+        """
         return ended if ended.data else self.pinned_list(ended.summary.id, ended.sha256)
 
     def ended_after(
         self, indices: Sequence[int], without: Collection[int] = ()
     ) -> tuple[list[EndedList], list[str]]:
-        """Outline the lists with changes after `indices`; also return the errors of bad ones.
+        """Return the lists of endings that reach beyond `indices`, one log index for each shard.
 
-        The copies that restores have made count too, because the backup service removes originals.
+        The second result has an error text for each damaged list. Lists from the nodes in `without`
+        are skipped. Large lists are returned without their contents, which `whole` reads again. The
+        copies that restores have made count too, because the backup service removes originals.
         """
         lists, problems = [], []
         copies = self._list("pinned", r"\.json")
@@ -280,8 +326,8 @@ class Repository:
     def pin(self, backups: Iterable[Manifest], lists: Iterable[EndedList]) -> None:
         """Protect the files of a restore from removal.
 
-        A backup gets a marker file. A list is copied, because the backup service replaces lists
-        with newer ones.
+        A backup gets a marker file. A list of endings is copied, because the backup service
+        replaces lists with newer ones.
         """
         for manifest in backups:
             self.storage.put(f"{self.root}/pinned/{manifest.summary.id}.backup", b"pinned\n")
@@ -293,6 +339,11 @@ class Repository:
         """Whether a restore has pinned the backup. This avoids listings, which may be outdated."""
         return self.storage.size(f"{self.root}/pinned/{backup_id}.backup") is not None
 
+    def pinned(self, backups: Iterable[VaultBackup]) -> set[str]:
+        """The ids of those backups that a restore has pinned."""
+        ids = [each.id for each in backups]
+        return set(compress(ids, self.storage.map(self.is_pinned, ids)))
+
     def _list(self, folder: str, ending: str) -> dict[str, dict[str, int]]:
         """File names and sizes, grouped by id, newest first; unrelated files are ignored."""
         prefix = f"{self.root}/{folder}/"
@@ -303,6 +354,20 @@ class Repository:
                     time_of(match[1])
                     found[match[1]][each.name] = each.size
         return dict(sorted(found.items(), reverse=True))
+
+
+def _confirmed(backups: Iterable[VaultBackup], now: float) -> Iterator[BackupSummary]:
+    for backup in backups:
+        # Ignore a backup dated in the future: it would hide that backups have stopped.
+        is_past = time_of(backup.id) < now + CLOCK_SKEW.total_seconds()
+        if backup.manifest and backup.manifest.summary.barrier and is_past:
+            yield backup.manifest.summary
+
+
+def age_among(backups: Iterable[VaultBackup], now: float) -> float | None:
+    """Like `Repository.age_s`, but for backups that the caller has already read."""
+    newest_first = sorted(backups, key=lambda each: each.id, reverse=True)
+    return age_of_newest(_confirmed(newest_first, now), now, 0)
 
 
 def age_of_newest(backups: Iterable[BackupSummary], now: float, epoch: int) -> float | None:

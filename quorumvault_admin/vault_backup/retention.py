@@ -1,9 +1,9 @@
-"""Removes old backups and lists from the storage (docs/spec/vault-backup.md, Removal).
+"""Removes old backups and lists of endings (docs/spec/vault-backup.md, Removal).
 
 A faulty or compromised node must not be able to displace good backups. So backups are ordered by
-`not_before`, which no node can raise. A node can still lie about its log indices, so a backup is
-removed only when newer backups from two nodes have reached at least the same log index in every
-shard, and the vault continues its history.
+the earliest time at which they can have begun (`not_before`), which no node can make later. A node
+can still lie about its log indices, so a backup is removed only when newer backups from two nodes
+have reached at least the same log index in every shard, and the vault continues its history.
 
 A storage may refuse to delete young files. That never stops a backup, so it is only a warning.
 """
@@ -14,10 +14,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from cluster.state_machine.restore import AGREEING_SEATS
 from cluster.transport.certificates import CLOCK_SKEW
 from cluster.vault_backup.comparison import Relation
 from cluster.vault_backup.document import BackupDamagedError, BackupFormatError, node_of, time_of
-from cluster.vault_backup.ended_list import AGREEING_SEATS
 from cluster.vault_backup.manifest import reaches
 from quorumvault.storage.errors import StorageDenied, StorageError, StorageUnreachable
 from quorumvault_admin.errors import AdminError, DegradedError
@@ -34,8 +34,9 @@ T = TypeVar("T")
 
 GRACE_S: Final = 4 * 3600
 SLOWEST_BYTES_PER_S: Final = 64 * 1024
-"""A backup that is GRACE_S behind this rate has stalled. With a rate of 0, a faulty node could hold
-up all backups by sending a byte now and then."""
+"""The lowest acceptable transfer rate. A backup has stalled if it takes GRACE_S longer than it
+would at this rate. Without a minimum, a faulty node could hold up all backups by sending a byte now
+and then."""
 MAX_FAILURES: Final = 3
 """Files are removed oldest first. After this many failures, the younger ones are not tried."""
 OTHER_HISTORY: Final = f"it is from another history of the vault, or forged ({GUIDE})"
@@ -55,7 +56,11 @@ class Pruned:
 
 
 def removal_failed(error: StorageError) -> AdminError:
-    """The warning about a file that stays. A refusal names no file, so that it is logged once."""
+    """Return the warning that outdated files could not be removed.
+
+    If the storage denied the removal, the text names no file, so that the service logs it only
+    once.
+    """
     if isinstance(error, StorageDenied):
         return DegradedError(
             "the storage refuses to remove outdated files, so they stay until a later run: this is"
@@ -65,19 +70,20 @@ def removal_failed(error: StorageError) -> AdminError:
 
 
 def has_stalled(backup_id: str, stored_bytes: int, now: float) -> bool:
-    """Whether an unfinished backup is so late that its command gives it up."""
+    """Whether an unfinished backup has passed its deadline, which grows with the bytes stored."""
     return now - time_of(backup_id) > GRACE_S + stored_bytes / SLOWEST_BYTES_PER_S
 
 
 def _is_in_future(document_id: str, now: float) -> bool:
-    """Whether a wrong clock made the id, if `now` is right."""
+    """Whether the time in the id of a backup or list is in the future, beyond the clock skew."""
     return time_of(document_id) > now + CLOCK_SKEW.total_seconds()
 
 
 def remove_leftovers(repository: Repository, backups: Sequence[VaultBackup], now: float) -> None:
     """Remove the unfinished backups that killed commands have left behind.
 
-    Once a later backup is whole, an unfinished one gets no more time for its size.
+    An unfinished backup normally gets more time the larger it is. It loses that extra time once a
+    later backup is whole.
     """
     newest = next((each.id for each in backups if each.state is BackupState.WHOLE), "")
     for backup in backups:
@@ -98,13 +104,15 @@ def prune(
     verdict: Callable[[BackupSummary], Relation],
     now: float,
 ) -> Pruned:
-    """Keep the newest `keep` whole backups (None: all), and the lists that any of them needs.
+    """Remove all but the newest `keep` whole backups, and the lists of endings no longer needed.
 
-    `verdict` says how the running vault relates to a backup.
+    If `keep` is None, nothing is removed. `verdict` says whether the running vault continues the
+    history of a backup.
     """
     pruned = Pruned()
     if keep is None:
         return pruned
+    # Read them again: a backup that was lost during this run must not count as kept.
     backups = [
         each
         for each in repository.backups()
@@ -112,7 +120,7 @@ def prune(
     ]
     # A damaged backup has no other date than its id. If that is in the future, it counts as oldest.
     backups.sort(key=lambda each: not each.manifest and _is_in_future(each.id, now))
-    pinned = {each.id for each in backups if repository.is_pinned(each.id)}
+    pinned = repository.pinned(backups)
     outdated, pruned.spared = _outdated(backups, keep, pinned)
 
     def remove(backup: VaultBackup) -> None:

@@ -45,26 +45,30 @@ made it. With 1, the next run would find that no backup is due yet.
 STOP_S: Final = 6.0
 """How long a stopping service waits for its tasks to clean up."""
 LISTS_S: Final = 3600.0
-"""A turn of the lists counts as hung after this time, long after a storage has timed out."""
+"""One run of the task that stores the lists counts as hung after this time, which is much longer
+than the timeouts of a storage."""
 
 
 class ServiceLog(Protocol):
     """Receives what the service does. The methods are called from the tasks' threads."""
 
     def warn(self, *problems: object) -> None:
-        """A task has failed unexpectedly, or hangs."""
+        """Report that a task has failed unexpectedly, or hangs."""
 
     def log(self, text: str) -> None:
-        """Such a problem has ended."""
+        """Report that a problem which was passed to `warn` has ended."""
 
     def storage_had_no_backup(self) -> None:
-        """A backup was made at once, because the storage had none of the vault's current life."""
+        """Report that a backup is made early, because none exists since the last restore."""
 
     def backup_stored(self, summary: BackupSummary, pruned: Pruned) -> None:
         """A backup was stored, and old ones were removed."""
 
-    def turn_ended(self, task: str, problems: Sequence[Exception]) -> None:
-        """The task "backups" or "lists" has run once, with these problems."""
+    def task_ran(self, task: str, problems: Sequence[Exception]) -> None:
+        """Report that a task has run once, with these problems.
+
+        The task is either "backups" or "lists", which stores the lists of endings.
+        """
 
 
 class BackupService:
@@ -78,7 +82,10 @@ class BackupService:
         self._backup_missing = threading.Event()
 
     def run(self, every_s: float, ended_every_s: float) -> None:
-        """Store a backup every `every_s` seconds, and the lists every `ended_every_s` seconds."""
+        """Store backups and lists of endings until the service is stopped.
+
+        A backup is stored every `every_s` seconds, and the lists every `ended_every_s` seconds.
+        """
         asyncio.run(self._serve(every_s, ended_every_s))
 
     async def _serve(self, every_s: float, ended_every_s: float) -> None:
@@ -86,8 +93,8 @@ class BackupService:
         supervisor = Supervisor(lambda text, is_problem: warn(text) if is_problem else say(text))
         backup_s = self._job.pace_s + GRACE_S
         duties = (
-            self._duty("backups", self._backup_turn, every_s, backup_s, self._backup_missing),
-            self._duty("lists", self._lists_turn, ended_every_s, LISTS_S, threading.Event()),
+            self._duty("backups", self._run_backup_task, every_s, backup_s, self._backup_missing),
+            self._duty("lists", self._run_lists_task, ended_every_s, LISTS_S, threading.Event()),
         )
         for duty in duties:
             supervisor.start(duty)
@@ -99,7 +106,10 @@ class BackupService:
         await asyncio.wait(ends, timeout=STOP_S)
 
     def run_once(self, every_s: float) -> None:
-        """Store the lists, and a backup if one is due. A wrong storage is reported first.
+        """Store the lists of endings once, and a backup if one is due.
+
+        The storage is read first, so that wrong storage settings are the first error to be
+        reported.
 
         Raises:
             IncompleteError: the settings may be right, but the vault gave no backup.
@@ -108,23 +118,23 @@ class BackupService:
         with self._job.fetcher() as fetcher:
             fetcher.repository.ended_ids()
         try:
-            self._log.turn_ended("lists", self._lists_turn(every_s)[1])
-            self._log.turn_ended("backups", self._backup_turn(every_s)[1])
+            self._log.task_ran("lists", self._run_lists_task(every_s)[1])
+            self._log.task_ran("backups", self._run_backup_task(every_s)[1])
         except (DegradedError, DeniedError, NoQuorumError, UnreachableError) as error:
             raise IncompleteError(str(error)) from error
 
     def _duty(
         self,
         task: str,
-        turn: Callable[[float], tuple[float, Sequence[Exception]]],
+        run_task: Callable[[float], tuple[float, Sequence[Exception]]],
         every_s: float,
         limit_s: float,
         wake: threading.Event,
     ) -> Duty:
-        """The duty that calls `turn` in a thread. Setting `wake` ends the pause between two calls.
+        """Return the duty that calls `run_task` in a thread, again and again.
 
-        `turn` returns when to call it next, in seconds after its own start, and the failures of
-        nodes.
+        Setting `wake` ends the pause between two calls. `run_task` returns when to call it next, in
+        seconds after its own start, and the failures of nodes.
         """
         retry_s, due_at = RETRY_S, 0.0
         self._threads.append(thread := Worker(task))
@@ -133,14 +143,14 @@ class BackupService:
             nonlocal retry_s, due_at
             began = time.monotonic()
             try:
-                next_s, problems = turn(every_s)
+                next_s, problems = run_task(every_s)
                 pause_s, retry_s = began + next_s - time.monotonic(), RETRY_S
             except CancelledError:
                 return
             except (AdminError, BackupError, InputError) as error:
                 pause_s, problems = min(retry_s, every_s), [error]
                 retry_s = min(2 * retry_s, MAX_RETRY_S)
-            self._log.turn_ended(task, problems)
+            self._log.task_ran(task, problems)
             wake.clear()
             due_at = time.monotonic() + pause_s
 
@@ -148,11 +158,11 @@ class BackupService:
             while (left_s := due_at - time.monotonic()) > 0 and not wake.is_set():  # noqa: ASYNC110
                 await asyncio.sleep(min(left_s, 1.0))
             if self._job.stop.is_set():
-                await asyncio.Event().wait()  # no further turn begins
+                await asyncio.Event().wait()  # the task is not run again
 
         return Duty(task, lambda: thread.submit(work), until_due, limit_s)
 
-    def _backup_turn(self, every_s: float) -> tuple[float, Sequence[Exception]]:
+    def _run_backup_task(self, every_s: float) -> tuple[float, Sequence[Exception]]:
         with self._job.fetcher() as fetcher:
             # Wait until a backup is due, so that frequent restarts do not push out older backups.
             age_s = fetcher.repository.age_s(fetcher.now(), self._epoch)
@@ -166,8 +176,12 @@ class BackupService:
             self._log.backup_stored(summary, pruned)
         return every_s, failures + pruned.failures
 
-    def _lists_turn(self, every_s: float) -> tuple[float, Sequence[Exception]]:
-        """Store the lists, and wake the other task if the storage has no backup of this life."""
+    def _run_lists_task(self, every_s: float) -> tuple[float, Sequence[Exception]]:
+        """Store the lists of endings, and wake the backup task if the vault has no backup.
+
+        Backups from before the last restore do not count. Return the seconds until the next run,
+        and the failures of nodes.
+        """
         ended, age_s = self._job.store_lists()
         self._epoch = ended.epoch
         if age_s is None:

@@ -11,15 +11,14 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from quorumvault_cli.audit.output import render, show_verdict
+from quorumvault_cli.audit.output import render, show_counts, show_verdict
 from quorumvault_cli.completion import node_ids
 from quorumvault_cli.exits import Exit, Failure, exit_code_of_nodes, failing
 from quorumvault_cli.options import AdminConnection, Format, Output, OutputLines, Yes
-from quorumvault_cli.output import one_line, print_json, print_message, print_warning
+from quorumvault_cli.output import print_json, print_message, print_warning, strict_line
 from quorumvault_engines.inputs.times import parse_time
 
 if TYPE_CHECKING:
-    from node.audit.lines import Line
     from quorumvault_admin.audit.reader import Reader
 
 app = typer.Typer(no_args_is_help=True)
@@ -28,19 +27,22 @@ Files = Annotated[
     list[Path] | None,
     typer.Argument(
         metavar="[FILE]...",
-        help="Files from `audit export` or from a sink, oldest first.",
+        description="Files from `audit export` or from a sink, in any order, also in gzip.",
         show_default="ask the nodes",
     ),
 ]
 Connection = Annotated[
     Path | None,
-    typer.Option(envvar="QUORUMVAULT_CONNECTION", help="An operator's connection file."),
+    typer.Option(envvar="QUORUMVAULT_CONNECTION", description="An operator's connection file."),
 ]
 OneNode = Annotated[
     int | None,
-    typer.Option(min=1, help="Ask only this node.", show_default="all", autocompletion=node_ids),
+    typer.Option(
+        ge=1, description="Ask only this node.", show_default="all", autocompletion=node_ids
+    ),
 ]
 _EXITS: Final = {"broken": Exit.CONFLICT, "incomplete": Exit.PARTIAL}
+_NO_LINE: Final = "no audit line was found: give a file of 'audit export'"
 
 
 @app.command()
@@ -48,10 +50,13 @@ def export(
     connection: Connection = None,
     node: OneNode = None,
     after: Annotated[
-        int, typer.Option(min=0, help="Export only the lines after this line number. Needs --node.")
+        int,
+        typer.Option(
+            ge=0, description="Export only the lines after this line number. Needs --node."
+        ),
     ] = 0,
     data_dir: Annotated[
-        Path | None, typer.Option(help="Read the data directory of a stopped node instead.")
+        Path | None, typer.Option(description="Read the data directory of a stopped node instead.")
     ] = None,
 ) -> None:
     """Print each node's audit trail as JSON lines, ending with a signed checkpoint."""
@@ -81,25 +86,43 @@ def show(
     node: OneNode = None,
     kind: Annotated[
         list[str] | None,
-        typer.Option(help="Show only this kind of line.", show_default="all but checkpoint"),
+        typer.Option(description="Show only this kind of line.", show_default="all but checkpoint"),
     ] = None,
-    tenant: Annotated[str | None, typer.Option(help="Show only this tenant's lines.")] = None,
+    tenant: Annotated[
+        str | None, typer.Option(description="Show only this tenant's lines.")
+    ] = None,
     account: Annotated[
         str | None,
-        typer.Option(metavar="ID", help="Show the history of this record id or account hash."),
+        typer.Option(
+            metavar="ID", description="Show the history of this record id or account hash."
+        ),
     ] = None,
-    last: Annotated[int, typer.Option(min=0, help="How many lines to show; 0 shows all.")] = 100,
+    since: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DATE",
+            description="Show only lines from this day in UTC on, or from this time with its zone.",
+        ),
+    ] = None,
+    last: Annotated[
+        int, typer.Option(ge=0, description="How many lines to show; 0 shows all.")
+    ] = 100,
+    count: Annotated[
+        bool,
+        typer.Option("--count", description="Count all matching lines by kind, tenant and issuer."),
+    ] = False,
     output: OutputLines = Format.TABLE,
 ) -> None:
     """Merge the audit trails of all nodes by time, and show them without verifying them.
 
     An account's event appears once, even if several nodes logged it, with who asked for it. With
-    --account, the command also says what the history may lack.
+    --account or --count, the command also says what the result may lack.
     """
     import msgspec
 
     from node.audit.lines import KINDS
-    from quorumvault_admin.audit.merge import Merge
+    from node.audit.search import Search
+    from quorumvault_admin.audit import merge
     from quorumvault_admin.audit.reader import Reader
 
     if unknown := set(kind or ()) - set(KINDS):
@@ -111,25 +134,34 @@ def show(
             " vault knows no names: the tenant gets the id with 'quorumvault record status'",
             Exit.USAGE,
         )
-
-    def wanted(line: Line) -> bool:
-        return (
-            (line.kind in kind if kind else line.kind != "checkpoint")
-            and tenant in (None, line.tenant)
-            and (account is None or account in (line.account, line.record))
-        )
-
-    reader = Reader(files or [], connection, node, print_message)
-    merged = Merge(reader.lines(), wanted, last, one_account=account is not None)
-    for line in merged.lines:
-        if output is Format.JSON:
-            print_json(msgspec.to_builtins(line))
-        else:
-            typer.echo(render(line))
-    if account is not None:
-        if not merged.lines:
-            print_message("no event matches: check the id, the other filters and the vault")
-        for doubt in merged.doubts():
+    search = Search(
+        account=account,
+        kind=tuple(sorted(set(kind or ()))),
+        tenant=tenant,
+        since="" if since is None else _as_in_lines(_moment("--since", since)),
+        brief=count and account is None,
+    )
+    reader, coverage = Reader(files or [], connection, node, print_message), merge.Coverage(search)
+    lines = coverage.matching(reader.search(search, 0 if count else last))
+    if count:
+        found = merge.count(lines)
+        show_counts(found, output)
+        is_empty, doubts = not found, [*coverage.doubts()]
+    else:
+        merged = merge.Merge(lines, last, one_account=account is not None)
+        for line in merged.lines:
+            if output is Format.JSON:
+                print_json(msgspec.to_builtins(line))
+            else:
+                typer.echo(render(line))
+        shards = {line.shard for line in merged.lines}
+        is_empty, doubts = not merged.lines, [*merged.doubts(), *coverage.doubts(shards)]
+    if files and not coverage.firsts:
+        raise Failure(_NO_LINE, Exit.USAGE)
+    if count or account is not None:
+        if is_empty and coverage.firsts:
+            print_message("no event matches: check the filters, the vault and any warning below")
+        for doubt in doubts:
             print_warning(doubt)
     _exit_if_unanswered(reader)
 
@@ -141,7 +173,7 @@ def verify(
     node: OneNode = None,
     ca: Annotated[
         list[Path] | None,
-        typer.Option(help="A current or former CA certificate of the vault."),
+        typer.Option(description="A current or former CA certificate of the vault."),
     ] = None,
     output: Output = Format.TABLE,
 ) -> None:
@@ -149,7 +181,7 @@ def verify(
 
     If you give --connection as well as files, it also compares the end of each trail with the
     node's own copy. The exit code is 8 if a trail is broken. It is 9 if the start or end of a trail
-    is missing or unsigned, if lines between two files were pruned, or if a node does not answer.
+    is missing or unsigned, if lines in between were pruned, or if a node does not answer.
     """
     from quorumvault_admin.audit.reader import Reader
 
@@ -157,7 +189,7 @@ def verify(
     chains, findings = reader.verify(ca or [])
     if not chains:
         _exit_if_unanswered(reader)
-        raise Failure("no audit line was found: give a file of 'audit export'", Exit.USAGE)
+        raise Failure(_NO_LINE, Exit.USAGE)
     levels = {each.level for each in findings}
     verdict = next((level for level in _EXITS if level in levels), "intact")
     show_verdict(verdict, chains, findings, output)
@@ -171,13 +203,14 @@ def prune(
         str,
         typer.Option(
             metavar="DATE",
-            help="A day in UTC, such as 2026-06-01, or a time with its zone. Its own lines stay.",
+            description="A day in UTC, such as 2026-06-01, or a time with its zone. "
+            "Its own lines stay.",
         ),
     ],
     node: OneNode = None,
     trust_clock: Annotated[
         bool,
-        typer.Option("--trust-clock", help="Also prune a node whose clock seems wrong."),
+        typer.Option("--trust-clock", description="Also prune a node whose clock seems wrong."),
     ] = False,
     yes: Yes = False,
     output: Output = Format.TABLE,
@@ -194,7 +227,7 @@ def prune(
     from quorumvault_admin.errors import AdminError
     from quorumvault_cli.terminal import can_ask, confirm_or_cancel
 
-    cutoff, client = _moment(before), AdminClient.from_connection(connection)
+    cutoff, client = _moment("--before", before), AdminClient.from_connection(connection)
     nodes = list(client.nodes) if node is None else [node]
     client.require(nodes[0])
     if not yes:
@@ -210,7 +243,7 @@ def prune(
             rows.append({"node": each, "removed": done.removed, "oldest": done.oldest})
             if output is not Format.JSON:
                 text = f"lines removed: {done.removed:,}; the trail now begins at {done.oldest}"
-                typer.echo(one_line(f"{client.label(each)}: {text}"))
+                typer.echo(strict_line(f"{client.label(each)}: {text}"))
             pruning.confirm(each, done)
         except AdminError as error:
             print_message(str(error))
@@ -220,18 +253,25 @@ def prune(
     raise typer.Exit(exit_code_of_nodes(failures, len(nodes)))
 
 
-def _moment(text: str) -> dt.datetime:
-    """Read `--before`. A time of day needs a zone, because the nodes may be in several."""
+def _moment(option: str, text: str) -> dt.datetime:
+    """Parse an option's date or time, and return it in UTC.
+
+    A time of day must have a time zone, because the nodes may be in different zones.
+    """
     with suppress(ValueError, OverflowError):
         if (typed := parse_time(text)).is_day:
             return typed.start.replace(tzinfo=dt.UTC)
         if typed.start.tzinfo:
             return typed.start.astimezone(dt.UTC)
     raise Failure(
-        f"--before {text[:40]!r}: give a day such as 2026-06-01, or a time with its zone, such as "
+        f"{option} {text[:40]!r}: give a day such as 2026-06-01, or a time with its zone, such as "
         "2026-06-01T18:30:00Z",
         Exit.USAGE,
     )
+
+
+def _as_in_lines(moment: dt.datetime) -> str:
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _exit_if_unanswered(reader: Reader) -> None:

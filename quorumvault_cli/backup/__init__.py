@@ -76,7 +76,10 @@ def _given_lock(
     password: bool,
     key: bool,
 ) -> Lock | None:
-    """How the user wants to recover the key; all options must agree."""
+    """Return whether the options select the password or the 64 digits; None if they select neither.
+
+    Options that contradict each other are refused.
+    """
     _at_most_one(options, password_file=password_file, digits_file=digits_file)
     _at_most_one(options, password=password, digits_file=digits_file)
     _at_most_one(options, key=key, password_file=password_file)
@@ -114,13 +117,13 @@ def create_(
     skip_unreadable: SkipUnreadable = False,
     check: Annotated[
         Check,
-        typer.Option(help="Verify only the new data after the upload, or all data."),
+        typer.Option(description="Verify only the new data after the upload, or all data."),
     ] = Check.NEW,
     keep: Annotated[
         int | None,
         typer.Option(
             metavar="DAYS",
-            help="How long to keep a backup after a newer one is made.",
+            description="How long to keep a backup after a newer one is made.",
             show_default="the saved value, or 30",
         ),
     ] = None,
@@ -129,19 +132,21 @@ def create_(
         typer.Option(
             metavar="PATH",
             readable=False,
-            help="Stop backing up this path, and stop carrying it over from earlier backups.",
+            description="Stop backing up this path, and stop carrying it over from earlier "
+            "backups.",
         ),
     ] = None,
     device_name: Annotated[
         str | None,
         typer.Option(
             metavar="NAME",
-            help="The name that `backup list` shows for this device.",
+            description="The name that `backup list` shows for this device.",
             show_default="the saved value, or the host name",
         ),
     ] = None,
     new_disk: Annotated[
-        bool, typer.Option("--new-disk", help="Allow a storage that lacks the earlier backups.")
+        bool,
+        typer.Option("--new-disk", description="Allow a storage that lacks the earlier backups."),
     ] = False,
 ) -> None:
     """Create a backup, and remove expired ones.
@@ -149,7 +154,8 @@ def create_(
     With PATHS, it reads only those and adds them to the saved paths; other saved paths are carried
     over from the last backup. Without PATHS, it reads all saved paths, with the saved exclusions.
     If a file cannot be read, its last backed-up version is carried over, and the exit code is 9.
-    The exit code is also 9 if the backup is stored, but the vault no longer has this device's key.
+    The exit code is also 9 if the backup is stored, but this device may have the last copy of its
+    key: the vault has lost or replaced the key, or has not answered for 30 days.
     """
     from quorumvault_cli.backup import create
 
@@ -169,7 +175,9 @@ def create_(
 @with_options
 def list_(
     options: BackupOptions,
-    files: Annotated[bool, typer.Option("--files", help="List the files in a backup.")] = False,
+    files: Annotated[
+        bool, typer.Option("--files", description="List the files in a backup.")
+    ] = False,
     at: At = None,
     device: Device = None,
     number: Number = None,
@@ -199,11 +207,11 @@ def verify(
 def restore(
     options: BackupVaultOptions,
     target: Annotated[
-        Path, typer.Argument(help="The folder to restore into. It is created if necessary.")
+        Path, typer.Argument(description="The folder to restore into. It is created if necessary.")
     ],
     only: Annotated[
         list[str] | None,
-        typer.Option(metavar="PATH", help="Restore only this file, folder or glob pattern."),
+        typer.Option(metavar="PATH", description="Restore only this file, folder or glob pattern."),
     ] = None,
     exclude: Exclude = None,
     exclude_file: ExcludeFile = None,
@@ -211,10 +219,10 @@ def restore(
     device: Device = None,
     number: Number = None,
     missing: Annotated[
-        bool, typer.Option("--missing", help="Restore only the files that TARGET lacks.")
+        bool, typer.Option("--missing", description="Restore only the files that TARGET lacks.")
     ] = False,
     from_older: Annotated[
-        bool, typer.Option("--from-older", help="Use older versions of damaged files.")
+        bool, typer.Option("--from-older", description="Use older versions of damaged files.")
     ] = False,
     password: HasPassword = False,
     key: HasDigits = False,
@@ -252,7 +260,8 @@ def recover_(
         bool,
         typer.Option(
             "--link-keys",
-            help="Let a new key from another storage open the backups under this device's old key.",
+            description="Let a new key from another storage open the backups under this "
+            "device's old key.",
         ),
     ] = False,
     yes: YesGuess = False,
@@ -274,7 +283,7 @@ def status(
     options: BackupVaultOptions,
     guesses: Annotated[
         bool,
-        typer.Option("--guesses", help="Also ask the vault how many guesses remain."),
+        typer.Option("--guesses", description="Also ask the vault how many guesses remain."),
     ] = False,
 ) -> None:
     """Show the backup settings and the last backup of this device."""
@@ -304,12 +313,18 @@ def show_digits(options: BackupOptions, digits_file: NewDigitsFile = None) -> No
 @app.command("change-password")
 @with_options
 def change_password(
-    options: BackupVaultOptions, password_file: PasswordFile = None, replace: Replace = False
+    options: BackupVaultOptions,
+    password_file: PasswordFile = None,
+    replace: Replace = False,
+    new_account: Annotated[
+        bool,
+        typer.Option("--new-account", description="Store the key under the account's new id."),
+    ] = False,
 ) -> None:
     """Change the password. The key stays the same, so nothing is uploaded again."""
     from quorumvault_cli.backup import keys
 
-    keys.change_password(options, password_file, replace=replace)
+    keys.change_password(options, password_file, replace=replace, new_account=new_account)
 
 
 @app.command()
@@ -344,18 +359,22 @@ def new_key(
     old_digits_file: Annotated[
         Path | None,
         typer.Option(
-            help="Write the old key's 64 digits to this file, for other disks and storages."
+            description="Write the old key's 64 digits to this file, for other disks and storages."
         ),
     ] = None,
     no_other_storage: Annotated[
         bool,
-        typer.Option("--no-other-storage", help="No other disk or storage has backups to keep."),
+        typer.Option(
+            "--no-other-storage", description="No other disk or storage has backups to keep."
+        ),
     ] = False,
     leaked: Annotated[
-        bool, typer.Option("--leaked", help="Erase all devices' backups that use the old key.")
+        bool,
+        typer.Option("--leaked", description="Erase all devices' backups that use the old key."),
     ] = False,
+    replace: Replace = False,
     abandon: Annotated[
-        bool, typer.Option("--abandon", help="Discard an unfinished new key.")
+        bool, typer.Option("--abandon", description="Discard an unfinished new key.")
     ] = False,
     yes: Yes = False,
 ) -> None:
@@ -382,6 +401,7 @@ def new_key(
                 also_digits=also_digits,
                 old_digits_file=old_digits_file,
                 no_other_storage=no_other_storage,
+                replace=replace,
             )
         keys.abandon(options)
         return
@@ -395,6 +415,7 @@ def new_key(
         also_digits=also_digits,
         old_digits_file=old_digits_file,
         no_other_storage=no_other_storage,
+        replace=replace,
         yes=yes,
     )
 
@@ -404,14 +425,15 @@ def new_key(
 def forget_(
     options: BackupOptions,
     device: Annotated[
-        str | None, typer.Argument(help="Another device's name in `backup list`.")
+        str | None, typer.Argument(description="Another device's name in `backup list`.")
     ] = None,
     numbers: Annotated[
         list[int] | None,
-        typer.Option("--backup", help="Remove this device's backup with this number."),
+        typer.Option("--backup", description="Remove this device's backup with this number."),
     ] = None,
     now: Annotated[
-        bool, typer.Option("--now", help="Free the space at once, instead of after three days.")
+        bool,
+        typer.Option("--now", description="Free the space at once, instead of after three days."),
     ] = False,
     yes: Yes = False,
 ) -> None:
@@ -432,32 +454,48 @@ def forget_(
 def disable(
     options: BackupVaultOptions,
     delete_copies: Annotated[
-        bool, typer.Option("--delete-copies", help="Also delete the backups of this device.")
+        bool, typer.Option("--delete-copies", description="Also remove the backups of this device.")
+    ] = False,
+    no_other_device: Annotated[
+        bool,
+        typer.Option(
+            "--no-other-device",
+            description="No other device backs up to this storage, so --delete-copies may delete"
+            " all data under the key.",
+        ),
     ] = False,
     keep_copies: Annotated[
         bool,
-        typer.Option("--keep-copies", help="Leave the backups in the storage."),
+        typer.Option("--keep-copies", description="Leave the backups in the storage."),
     ] = False,
     delete_vault_key: Annotated[
         bool,
         typer.Option(
             "--delete-vault-key",
-            help="Also delete the key in the vault. No password will open any backup of this"
+            description="Also delete the key in the vault. No password will open any backup of this"
             " account, in any storage.",
         ),
     ] = False,
+    give_up_key: Annotated[
+        bool,
+        typer.Option(
+            "--give-up-key", description="Delete this device's key even if it is the last copy."
+        ),
+    ] = False,
     cancel: Annotated[
-        bool, typer.Option("--cancel", help="Cancel an interrupted `backup disable`.")
+        bool, typer.Option("--cancel", description="Cancel an interrupted `backup disable`.")
     ] = False,
     yes: Yes = False,
 ) -> None:
     """Turn backups off, and delete the key from this device.
 
     The vault keeps the key, unless you give --delete-vault-key or answer the question about it.
-    If the vault has lost the key, the command needs that same request to delete the last copy.
+    Unless the vault confirms that it has the key, the command needs that option or --give-up-key.
     """
     _at_most_one(options, delete_copies=delete_copies, keep_copies=keep_copies, cancel=cancel)
     _at_most_one(options, delete_vault_key=delete_vault_key, cancel=cancel)
+    _at_most_one(options, give_up_key=give_up_key, cancel=cancel)
+    _at_most_one(options, no_other_device=no_other_device, cancel=cancel)
 
     from quorumvault_cli.backup import devices
 
@@ -468,5 +506,7 @@ def disable(
         options,
         delete_copies=delete_copies if delete_copies or keep_copies else None,
         delete_vault_key=delete_vault_key,
+        give_up_key=give_up_key,
+        no_other_device=no_other_device,
         yes=yes,
     )

@@ -22,7 +22,10 @@ def _quote(text: str) -> str:
 
 
 def _file(text: str) -> str:
-    """Quote a path for an argument that does not know the escapes of `path_text`."""
+    """Quote a path for a command's argument that takes a plain file name.
+
+    The escapes of `path_text` are decoded first, because such an argument does not understand them.
+    """
     path = "/" * text.startswith("/") + os.fsdecode(b"/".join(parse_path_text(text)[0]))
     return _quote(path) if path.isprintable() else shell_word(path)
 
@@ -82,24 +85,37 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
         "`quorumvault backup switch --key` deletes it, and `quorumvault backup switch --password`"
         " returns to a password"
     ),
+    "finish-disable": lambda: " (`quorumvault backup disable`, or `disable --cancel`)",
     "replace-leaked-key": lambda: ": `quorumvault backup new-key --leaked`",
     "replace-vault-key": lambda: "run `quorumvault backup change-password --replace`",
+    "replace-with-new-key": lambda leaked: (
+        f"run `quorumvault backup new-key {'--leaked ' * leaked}--replace`"
+    ),
+    "make-new-digits": lambda: "`quorumvault backup new-key --leaked` makes new ones",
+    "new-account": lambda: "run `quorumvault backup change-password --new-account`",
+    "new-profile": lambda: "run `quorumvault backup enable --profile NEW-NAME`",
+    "reach-vault": lambda: (
+        "Check the connection. If the token has expired, give `quorumvault backup create` a"
+        " --token-command"
+    ),
+    "switch-to-digits": lambda: "run `quorumvault backup switch --key`",
     "show-digits": lambda: "`quorumvault backup show-digits` shows the new ones.",
     "keep-copies": lambda: ": `quorumvault backup disable --keep-copies`",
     "lock-key-again": lambda: (
         "run `quorumvault backup change-password`, or `quorumvault backup switch --key`"
     ),
-    "give-up-key": lambda: "add --delete-vault-key",
+    "give-up-key": lambda: "add --give-up-key",
     "delete-record": lambda: ": `quorumvault record delete` with the vault's options.",
     # Options of a storage
     "give-credentials": lambda: "credentials=@FILE",
     "allow-plain-http": lambda: "plain_http:=true",
 }
-"""Maps a remedy's code to a function that turns its fields into the command line's wording."""
+"""Maps the code of a remedy (the next step that an error suggests) to a function that words it for
+the command line."""
 
 
 def with_advice(message: str | BaseException | Notice | Kept) -> str:
-    """Word a message, error or notice of the backup library with the commands to type."""
+    """Return the text of a message from the backup library, with its remedies as commands."""
     if not isinstance(message, str | BaseException):
         message = message_of(message, message.message)
     return "".join(

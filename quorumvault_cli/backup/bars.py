@@ -26,7 +26,7 @@ NARROW: Final = 70
 
 
 def drawn(console: Console) -> Progress:
-    """Bars that disappear at the end."""
+    """Return progress bars that disappear from the terminal when the work ends."""
     return Progress(*_columns(console.width), console=console, transient=True)
 
 
@@ -39,7 +39,10 @@ def _columns(width: int) -> list[ProgressColumn]:
 
 
 class _Figures(ProgressColumn):
-    """Processed and total size, and speed; empty when the total is unknown."""
+    """A progress bar's column with the processed size, the total size and the speed.
+
+    It is empty if the total is unknown.
+    """
 
     def render(self, task: Task) -> Text:
         if not task.total:

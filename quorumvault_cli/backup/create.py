@@ -98,9 +98,10 @@ class Sources:
 
 
 def sources_of(session: Session, given: CreateOptions, exclude_files: Sequence[Path]) -> Sources:
-    """Make the given paths absolute; if there are none, use the remembered paths.
+    """Work out which paths and exclusions this backup uses.
 
-    The remembered exclusions apply too, unless every remembered path is named again.
+    The given paths are made absolute. If there are none, the remembered paths are used. The
+    remembered exclusions apply too, unless every remembered path is given again.
     """
     former, given = session.former, replace(given, require_files=True)
     remembered = tuple(each for each in former.paths if not _is_dropped(Path(each), given.drop))
@@ -131,10 +132,12 @@ def sources_of(session: Session, given: CreateOptions, exclude_files: Sequence[P
 def _anchored(
     patterns: Sequence[str], remembered: Sequence[str], named: Sequence[str]
 ) -> Iterator[str]:
-    """Full paths for the patterns that would lose their place if a path above or below is named.
+    """Yield absolute forms of the exclusion patterns that a newly named path could break.
 
-    A pattern that begins with the name of a source matches at any depth of a folder above it,
-    unless its first name fits that folder too, as in `*/private`.
+    A pattern that begins with the name of a `remembered` source folder is relative to that folder.
+    If the user now names a path below the folder, the pattern could stop matching there. A path
+    above the folder is usually harmless, because the pattern then matches at any depth. The
+    exception is a pattern whose first component also matches the new path, as in `*/private`.
     """
     for old, new in itertools.product(remembered, named):
         sources = locate(Path(old)), locate(Path(new))
@@ -155,7 +158,10 @@ class Run:
 
 
 def run_backup(session: Session, sources: Sources, make: Callable[..., Made]) -> Run:
-    """Call `make`, which is `Backup.create` or `Backup.new_key` with the arguments of `sources`."""
+    """Run a backup with progress bars, and return its result and duration.
+
+    `make` is `Backup.create` or `Backup.new_key`, with the arguments from `sources` already bound.
+    """
     bars, count = Bars(console), itertools.count()
 
     def tell(notice: Notice) -> None:
@@ -176,7 +182,10 @@ def run_backup(session: Session, sources: Sources, make: Callable[..., Made]) ->
 
 @contextmanager
 def _exclusions_saved(session: Session, sources: Sources) -> Iterator[None]:
-    """Save new exclusions at once. If this run fails, the next one must not upload their files."""
+    """Save new exclusions before the backup runs.
+
+    Even if this run fails, the next one must not upload the excluded files.
+    """
     former = session.former
     exclusions = former.saved_exclusions() | sources.exclusions
     exclude = tuple(dict.fromkeys((*former.exclude, *sources.options.exclude)))
@@ -204,7 +213,7 @@ def _is_dropped(path: Path, drop: Sequence[str | PathLike[str]]) -> bool:
 
 
 def _is_replaced(path: Path, named: Sequence[str]) -> bool:
-    """Whether a named path replaces this one, because it contains it or has the same name."""
+    """Whether a path in `named` replaces this remembered one, by containing it or by equal name."""
     return _is_within(str(path), named) or any(Path(each).name == path.name for each in named)
 
 
@@ -213,7 +222,7 @@ def _is_within(path: str, folders: Sequence[str]) -> bool:
 
 
 def _remember(session: Session, sources: Sources, run: Run) -> LastBackup:
-    """Save the sources for the next time, and the record of this run."""
+    """Save the paths and exclusions for the next backup, and save the report of this run."""
     used = sources.options
     added = [each for each in map(str, used.paths) if not _is_within(each, sources.not_named)]
     paths = (*sources.not_named, *added)
@@ -230,7 +239,11 @@ def _remember(session: Session, sources: Sources, run: Run) -> LastBackup:
 
 
 def report_created(session: Session, sources: Sources, run: Run) -> None:
-    """Remember the backup, print the result, and fail if the key is lost or files are missing."""
+    """Save the new backup's paths and report in the profile, and print the result.
+
+    The command then fails if the password may not open the backup on a new device, or if some paths
+    could not be read.
+    """
     made, seconds, backup = run.made, run.seconds, _remember(session, sources, run)
     report_doubts(made.doubts)
     code, error = "key-not-in-vault", last_run.key_failure(made)
@@ -262,7 +275,7 @@ def _say_findings(backup: LastBackup, sources: Sources) -> None:
 
 
 def report_doubts(doubts: Sequence[str]) -> None:
-    """Print why the registration is not confirmed, and how to confirm it."""
+    """Print why the key's registration in the vault is not confirmed yet, and how to confirm it."""
     if doubts:
         say(
             "The key is stored, but not yet confirmed. This is usual while nodes are down:",

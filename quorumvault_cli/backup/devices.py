@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final
 import typer
 
 from quorumvault.backup.errors import NotEnabled
-from quorumvault.backup.key.lock_state import may_be_last_copy
 from quorumvault_cli.backup import last_run, prompts
 from quorumvault_cli.backup.errors import Refused
 from quorumvault_cli.backup.options import refuse_unused
@@ -52,28 +51,52 @@ def cancel_disable(options: BackupVaultOptions) -> None:
 
 
 def disable(
-    options: BackupVaultOptions, *, delete_copies: bool | None, delete_vault_key: bool, yes: bool
+    options: BackupVaultOptions,
+    *,
+    delete_copies: bool | None,
+    delete_vault_key: bool,
+    give_up_key: bool,
+    no_other_device: bool,
+    yes: bool,
 ) -> None:
-    """Delete this device's key. Its backups and the vault's key go only if the user wants that."""
+    """Delete this device's key.
+
+    The device's backups and the key in the vault are deleted only if the user asks for that.
+    """
     with open_session(options, CONTINUES) as session:
         before = session.backup.status()
         if before.mode == "off" and before.unfinished is None:
             raise NotEnabled("backups are off on this device already")
         if before.mode == "digits" and before.unfinished is None:
-            refuse_unused("64 digits protect the key", delete_vault_key=delete_vault_key)
+            refuse_unused(
+                "64 digits protect the key",
+                delete_vault_key=delete_vault_key,
+                give_up_key=give_up_key,
+            )
         delete = _ask_about_copies() if delete_copies is None else delete_copies
+        asks = can_ask() and not yes
+        if not delete:
+            refuse_unused("the backups stay", no_other_device=no_other_device)
+        no_other_device = no_other_device or (delete and asks and _ask_about_devices())
         if before.mode == "digits":
             say("The backups that stay can be opened only with the 64 digits.")
         if delete_vault_key:
             say(CONSEQUENCE, style="yellow")
-        elif before.mode == "password":
-            delete_vault_key = _ask_about_key(session, yes=yes)
+        elif give_up_key:
+            say(LAST_COPY, style="yellow")
+        elif before.mode == "password" and asks:
+            give_up_key, delete_vault_key = _ask_about_key(session)
         prompts.require_yes("Disable backups, and delete the key from this device?", yes=yes)
         if before.mode == "password" and delete_vault_key:
             check_vault_options(session)
-        if delete and storage_folder(session.settings) is None:
+        if no_other_device and storage_folder(session.settings) is None:
             say("Looking for backups of other devices; this can take a minute …")
-        ended = session.backup.disable(delete_copies=delete, delete_vault_key=delete_vault_key)
+        ended = session.backup.disable(
+            delete_copies=delete,
+            delete_vault_key=delete_vault_key,
+            give_up_key=give_up_key,
+            no_other_device=no_other_device,
+        )
         last_run.erase(session.profile)
         vault = ", the key in the vault" if ended.record_deleted else ""
         removed = f", {plural(ended.removed_objects, 'object')} in the storage"
@@ -83,22 +106,28 @@ def disable(
         say_some(ended.notices)
 
 
-def _ask_about_key(session: Session, *, yes: bool) -> bool:
-    """Whether the user gives up the password's key, in the vault or as this device's last copy."""
+def _ask_about_key(session: Session) -> tuple[bool, bool]:
+    """Ask the user what to do about the key.
+
+    Return two answers: whether to give up this device's key although it may be the last copy, and
+    whether to delete the key in the vault.
+    """
     status = session.backup.status(ask_vault=True)
     session.report_lock(status.lock)
-    lock = status.lock if status.key_present else None
-    is_last_copy = lock is not None and may_be_last_copy(lock, session.report_replaced)
-    if is_last_copy:
-        say(LAST_COPY, style="yellow")
-    if yes or not can_ask():
-        return False
-    say(CONSEQUENCE, style="yellow")
-    if not is_last_copy:
-        return confirm("Delete the key in the vault too?")
+    if not status.key_present or status.lock is None or status.lock.safety == "safe":
+        say(CONSEQUENCE, style="yellow")
+        return False, confirm("Delete the key in the vault too?")
+    say(LAST_COPY, style="yellow")
     if not confirm("Give up the key all the same?"):
         raise Failure("nothing was changed", Exit.CANCELLED)
-    return True
+    return True, False
+
+
+def _ask_about_devices() -> bool:
+    """Ask whether this is the only device that backs up to the storage."""
+    say("Devices share their data, and another device's backup may not have arrived here yet.")
+    say("So the data is deleted only if there is no other device.")
+    return confirm("Is this the only device that backs up to this storage?")
 
 
 def _ask_about_copies() -> bool:

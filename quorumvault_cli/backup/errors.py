@@ -65,11 +65,14 @@ NO_GUESSES: Final = (
 
 
 class Reported(Failure):
-    """A failure that stdout already has as JSON."""
+    """A failure whose details are already on stdout, so that they are not printed again."""
 
 
 class Refused(Failure):
-    """A failure of the command line itself, with its `code` for JSON."""
+    """A refusal by the command line, and not by the backup library.
+
+    `code` identifies the refusal in JSON output.
+    """
 
     def __init__(self, message: str, exit_code: Exit, code: str) -> None:
         super().__init__(message, exit_code)
@@ -77,7 +80,7 @@ class Refused(Failure):
 
 
 def code_of(kind: str) -> str:
-    """The `code` for a kind of error: `storage-full` for StorageFull."""
+    """Return the JSON `code` for an error's class name, such as `storage-full` for StorageFull."""
     return re.sub(r"(?<=[A-Za-z])(?=[A-Z][a-z])|_", "-", kind).lower()
 
 
@@ -89,7 +92,7 @@ def exit_code(error: BackupError | VaultError) -> Exit:
 
 
 def message(error: BackupError | VaultError) -> str:
-    """The error in one line, as the owner of a backup needs it."""
+    """Return a one-line message for the error, worded for the owner of the backup."""
     if isinstance(error, VaultError) and error.earlier_guess:
         return (
             "all guesses are used, but an earlier guess of this device was interrupted. If its"

@@ -1,7 +1,8 @@
 """The patterns of `--exclude` and `--exclude-file`, and how they are remembered.
 
 The profile remembers an exclude file by its path, and every backup reads it again. It also
-remembers the variables in the patterns, because cron sets hardly any.
+remembers the values of the environment variables in the patterns, because cron sets hardly any
+variables.
 """
 
 from __future__ import annotations
@@ -34,7 +35,11 @@ class Exclusions(Struct, frozen=True):
 
     @classmethod
     def given(cls, patterns: Iterable[str], files: Iterable[Path]) -> Self:
-        """The exclusions of a command line. A pipe can be read only once, so its lines are kept."""
+        """Return the exclusions that the command line gives.
+
+        An exclude file is remembered by its path. A pipe can be read only once, so its patterns are
+        remembered instead.
+        """
         paths = [os.path.abspath(each) for each in files]  # noqa: PTH100 - keeps links
         again = [each for each in paths if _can_be_read_again(each)]
         lines = read_files(Path(each) for each in paths if each not in again)

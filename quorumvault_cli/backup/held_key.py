@@ -1,7 +1,8 @@
 """Compares the key that this device holds with what the user gives, and with the storage.
 
-A new phone may have made a key of its own before its owner restores the old phone's backup. Its
-nearly empty backup must never pass for the one that the old digits or password open.
+A new phone may have created a key of its own before its owner restores the old phone's backup. If
+the owner then gives the old digits or password, the command must not restore the new phone's nearly
+empty backup instead.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ ELSEWHERE: Final = "To open the backups of another key, add a new --profile NAME
 
 
 def warn_of_earlier_backups(session: Session) -> None:
-    """Tell the user of `enable` that the new key will not open what the storage has."""
+    """Warn during `enable` that the new key will not open the backups already in the storage."""
     if _has_other_backups(session, None):
         say(
             "This storage has backups already, which a new key does not open. They stay there. To"
@@ -41,7 +42,7 @@ def warn_of_earlier_backups(session: Session) -> None:
 
 
 def is_wanted(session: Session, recovery: Recovery) -> bool:
-    """Whether a restore can go on with this device's key; if not, the key must be recovered.
+    """Whether a restore can use this device's present key. If not, a key must be recovered.
 
     Raises:
         AlreadyEnabled, Refused: the given digits or password are not those of this device.
@@ -76,7 +77,10 @@ def is_wanted(session: Session, recovery: Recovery) -> bool:
 
 
 def _check_digits(session: Session, file: str | None, key: bytes, *, may_replace: bool) -> None:
-    """Refuse the digits of another key, or take that key if `may_replace`."""
+    """Read the 64 digits, and refuse them if they are not those of this device's key.
+
+    With `may_replace`, the device switches to the key of these digits instead.
+    """
 
     def accept(typed: str) -> None:
         if digits.compare(typed, key) is None:
@@ -94,7 +98,10 @@ def _check_digits(session: Session, file: str | None, key: bytes, *, may_replace
 
 
 def _check_password(session: Session, file: str | None) -> bool:
-    """Refuse another password, without using a guess; False if only the vault can tell."""
+    """Read the password, and refuse it if it is not the one that this device knows.
+
+    This uses no guess. Return False if the device cannot check passwords by itself.
+    """
     try:
         session.backup.check_password("any")  # before stdin is read, which works only once
     except NoVerifier:

@@ -1,4 +1,4 @@
-"""What `quorumvault backup` does to the key: make it, replace it, change or test its lock.
+"""The `quorumvault backup` commands that create or replace the key, or manage its protection.
 
 Each command says in advance which secrets and backups will stop working. After an interruption, or
 when the vault did not answer, the same command completes what was begun.
@@ -121,22 +121,26 @@ def enable(
 
 
 def change_password(
-    options: BackupVaultOptions, password_file: str | None, *, replace: bool
+    options: BackupVaultOptions, password_file: str | None, *, replace: bool, new_account: bool
 ) -> None:
-    """Protect the same key with another password."""
-    with open_session(options, CONTINUES) as session:
+    """Protect the same key with another password, perhaps under another account."""
+    with open_session(options, CONTINUES, new_account=new_account) as session:
         session.report_unfinished()
-        _require_password(session)
+        if new_account:
+            session.lock()
+        else:
+            _require_password(session)
         check_vault_options(session)
         password = _new_password(session, password_file)
         say(LOCKING)
-        secured = session.backup.change_password(password, hints=_hints(session), replace=replace)
-        session.save()
-        _report_secured(
-            session,
-            secured,
-            "The password is changed; the old one no longer works. Nothing was uploaded.",
+        secured = session.backup.change_password(
+            password, hints=_hints(session), replace=replace, new_account=new_account
         )
+        session.save()
+        text = "The password is changed; the old one no longer works."
+        if new_account:
+            text = "The key is stored under this account. The record of a former account stays."
+        _report_secured(session, secured, f"{text} Nothing was uploaded.")
 
 
 def switch(
@@ -147,7 +151,7 @@ def switch(
     *,
     replace: bool,
 ) -> None:
-    """Change from a password to digits, or back."""
+    """Change the key's protection from a password to 64 digits, or back."""
     with open_session(options, CONTINUES) as session:
         session.report_unfinished()
         is_switching = session.is_switching()
@@ -190,13 +194,14 @@ def new_key(
     also_digits: bool,
     old_digits_file: Path | None,
     no_other_storage: bool,
+    replace: bool,
     yes: bool,
 ) -> None:
-    """Create a new key and upload everything with it; then it replaces the old one."""
+    """Create a new key, upload everything with it, and then replace the old key with it."""
     with open_session(options, f"The old key and its backup are complete. {CONTINUES}") as session:
         session.report_unfinished()
         lock = session.lock()
-        _check_used(lock, password_file, digits_file, also_digits=also_digits)
+        _check_used(lock, password_file, digits_file, replace=replace, also_digits=also_digits)
         if leaked or lock is Lock.KEY:
             refuse_unused(
                 "--leaked gives up the older backups" if leaked else "you have the old digits",
@@ -222,7 +227,7 @@ def new_key(
         else:
             prompts.check_digits_file(digits_file, storage_folder(session.settings))
             say(WARNING["digits"], style="yellow")
-            digits = prompts.verify_digits(session.backup.make_digits(), digits_file)
+            digits = prompts.verify_digits(session.backup.make_digits(leaked=leaked), digits_file)
             say("Keep the old digits until every storage has a backup under the new key.")
         make = partial(
             session.backup.new_key,
@@ -232,6 +237,7 @@ def new_key(
             leaked=leaked,
             old_digits=old_digits,
             no_other_storage=no_other_storage,
+            replace=replace,
             hints=_hints(session),
             exclude=sources.options.exclude,
             skip_unreadable=sources.options.skip_unreadable,
@@ -260,7 +266,10 @@ def _explain_new_key(session: Session, *, leaked: bool) -> None:
 
 
 def _keep_old_digits(session: Session, file: Path | None) -> str | None:
-    """The old key's digits, as the user has confirmed them; None if no other storage needs them."""
+    """Have the user keep the old key's digits, if another storage still needs that key.
+
+    Return the digits as the user has confirmed them, or None if there is no such storage.
+    """
     # `show_digits` would first finish an interrupted change, and so might show the new key.
     key = FileKeyStore(session.profile).load("current")
     if key is None:
@@ -361,7 +370,10 @@ def _check_used(
     replace: bool = False,
     also_digits: bool | None = None,
 ) -> None:
-    """Refuse the options of the other lock; `also_digits` is None if the command lacks it."""
+    """Refuse options that do not apply to the chosen protection, a password or 64 digits.
+
+    `also_digits` is None if the command does not have that option.
+    """
     why = f"the key will be protected by {_name(lock)}"
     if lock is Lock.KEY:
         refuse_unused(why, password_file=password_file, replace=replace)
@@ -395,7 +407,7 @@ def _new_password(session: Session, source: str | None) -> str | bytes:
 
 
 def _hints(session: Session) -> list[str]:
-    """Words that an attacker who knows the owner would try first."""
+    """Return words that make a password weak, because an attacker would try them first."""
     account = session.settings.account
     return ["quorumvault", *([account] if account else [])]
 

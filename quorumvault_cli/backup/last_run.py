@@ -18,7 +18,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from quorumvault import _files
-from quorumvault.backup.key.lock_state import KEY_LOST
 from quorumvault.backup.series import Series
 from quorumvault.backup.stored import parse_manifest_name
 from quorumvault_cli.backup.advice import with_advice
@@ -47,11 +46,11 @@ LOSSES: Final = {
 
 
 class Finding(Struct, frozen=True):
-    """A message about the backup whose number is `generation`.
+    """A message that a run of `backup create` gave about the backup numbered `generation`.
 
     Attributes:
         code: the code of a notice, or the reason why files were carried over.
-        offers: the older backup from which the message offers to restore files.
+        offers: the number of the older backup from which the message suggests restoring files.
 
     """
 
@@ -62,7 +61,10 @@ class Finding(Struct, frozen=True):
 
 
 class LastBackup(Struct, frozen=True):
-    """The report of the last stored backup. `vault` is its message about the key, if it had one."""
+    """The report of the last stored backup.
+
+    `vault` is the warning that this backup gave about the key in the vault, if any.
+    """
 
     generation: int
     created_s: int
@@ -82,7 +84,7 @@ class LastRun(Struct, frozen=True):
         outcome: "unfinished" if the run is still going on or was killed, and "removed" if its
             backup has been removed since.
         error: why the run failed, which it may have done after it stored its backup.
-        losses: the notices of `LOSSES` from earlier backups, newest first.
+        losses: earlier backups' warnings that many files have gone or changed, newest first.
 
     """
 
@@ -93,7 +95,7 @@ class LastRun(Struct, frozen=True):
     losses: tuple[Finding, ...] = ()
 
     def all_losses(self) -> list[Finding]:
-        """The losses of the last backup and of the earlier ones."""
+        """Return the warnings that many files have gone or changed, of this and earlier backups."""
         notices = () if self.backup is None else self.backup.notices
         return [*(each for each in notices if each.code in LOSSES), *self.losses]
 
@@ -113,13 +115,13 @@ def _save(profile: Path, run: LastRun) -> None:
 
 
 def erase(profile: Path) -> None:
-    """Remove the record, because backups were turned off."""
+    """Remove the profile's record of the last run, when backups are turned off."""
     with contextlib.suppress(OSError):
         (profile / FILE).unlink()
 
 
 def current(profile: Path, status: Status) -> LastRun | None:
-    """Load the record, and correct it for backups that were made or removed since it was saved."""
+    """Load the record of the last run, corrected for backups that were made or removed since."""
     run = _load(profile)
     if run is None or status.mode == "off":
         return None
@@ -142,7 +144,7 @@ def _stored_generations(profile: Path) -> set[int]:
 
 
 def _restorable_losses(losses: Iterable[Finding], stored: set[int]) -> tuple[Finding, ...]:
-    """The losses whose files an older backup of this device still has."""
+    """Return the warnings about lost files for which this device still has an older backup."""
     return tuple(each for each in losses if stored and min(stored) < each.generation)
 
 
@@ -181,8 +183,8 @@ def recording(profile: Path) -> Iterator[None]:
 
 
 def key_failure(made: Made) -> str | None:
-    """The error of a run whose backup no password may open; None if there is no such danger."""
-    if made.lock is None or made.lock.code not in KEY_LOST:
+    """Return an error text if the password may not open the new backup, and otherwise None."""
+    if made.lock is None or made.lock.safety != "at-risk":
         return None
     return f"backup {made.generation} is stored, but your password may not open it on a new device"
 
@@ -193,8 +195,8 @@ def record(profile: Path, made: Made, started_s: int) -> LastBackup:
     kept = {each.path for each in made.kept}
     is_replaced = any(each.code == "key-replaced" for each in made.notices)
     error = key_failure(made)
-    # The notice about a new key says all, unless the vault has lost the key too.
-    lock = made.lock if error or not is_replaced else None
+    # The notice about a new key says all, if the vault has confirmed that it has that key.
+    lock = None if is_replaced and made.lock and made.lock.safety == "safe" else made.lock
     backup = LastBackup(
         generation=number,
         created_s=made.created_s,

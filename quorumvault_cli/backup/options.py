@@ -37,12 +37,16 @@ class BackupOptions:
     storage: Annotated[
         str | None,
         typer.Option(
-            help="Where the backups are stored: a folder, or a URL such as s3://bucket/path.",
+            description="Where the backups are stored: a folder, or a URL such as "
+            "s3://bucket/path.",
             show_default="the saved value, or $QUORUMVAULT_STORAGE",
         ),
     ] = None
     storage_option: StorageOption = None
-    profile: Annotated[str, typer.Option(help="Which set of saved settings to use.")] = "default"
+    profile: Annotated[
+        str,
+        typer.Option(description="Which set of saved settings to use."),
+    ] = "default"
     output: TextOutput = TextFormat.TEXT
 
 
@@ -53,7 +57,7 @@ class BackupVaultOptions(VaultOptions, BackupOptions):
 
 @dataclass(frozen=True, kw_only=True)
 class BackupCreateOptions(BackupOptions):
-    """The options of `BackupOptions`, and a new way to get tokens for the saved vault."""
+    """The options of `BackupOptions`, and a token command that replaces the saved token source."""
 
     token_command: TokenCommandOption = None
 
@@ -98,7 +102,10 @@ def refuse_unused(why: str, **given: object) -> None:
 
 
 def _end_of(text: str) -> datetime:
-    """The last second of that day or minute, so that a time from `list` selects its backup."""
+    """Parse `--at`, and return the last second of the day or minute that it names.
+
+    So a time that is copied from `backup list` selects the backup that is shown with it.
+    """
     try:
         start, length = parse_time(text)
         return (start + (length - timedelta(seconds=1))).astimezone()
@@ -111,67 +118,81 @@ def _end_of(text: str) -> datetime:
 
 PasswordFlag = Annotated[
     bool,
-    typer.Option("--password", help="Store the key in the vault, protected by a password."),
+    typer.Option("--password", description="Store the key in the vault, protected by a password."),
 ]
 KeyFlag = Annotated[
-    bool, typer.Option("--key", help="Show the key as 64 digits to write down; use no vault.")
+    bool,
+    typer.Option("--key", description="Show the key as 64 digits to write down; use no vault."),
 ]
 NewDigitsFile = Annotated[
     Path | None,
     typer.Option(
-        "--digits-file", help="Write the 64 digits to this new file, instead of showing them."
+        "--digits-file",
+        description="Write the 64 digits to this new file, instead of showing them.",
     ),
 ]
 DigitsFile = Annotated[
     str | None,
-    typer.Option("--digits-file", help="Read the 64 digits from a file; - is stdin."),
+    typer.Option("--digits-file", description="Read the 64 digits from a file; - is stdin."),
 ]
 Replace = Annotated[
     bool,
-    typer.Option("--replace", help="Destroy the account's existing key in the vault."),
+    typer.Option("--replace", description="Destroy the account's existing key in the vault."),
 ]
 Paths = Annotated[
     list[Path] | None,
-    typer.Argument(help="Files and folders.", readable=False, show_default="the saved paths"),
+    typer.Argument(
+        description="Files and folders.", readable=False, show_default="the saved paths"
+    ),
 ]
 Number = Annotated[
     int | None,
-    typer.Option("--backup", min=1, help="Use the backup with this number.", show_default="newest"),
+    typer.Option(
+        "--backup", ge=1, description="Use the backup with this number.", show_default="newest"
+    ),
 ]
 Exclude = Annotated[
     list[str] | None,
-    typer.Option("--exclude", metavar="GLOB", help="Exclude matching files, such as '*.tmp'."),
+    typer.Option(
+        "--exclude", metavar="GLOB", description="Exclude matching files, such as '*.tmp'."
+    ),
 ]
 ExcludeFile = Annotated[
     list[Path] | None,
     typer.Option(
         "--exclude-file",
-        help="Read one --exclude pattern per line, at every run. # begins a comment line.",
+        description="Read one --exclude pattern per line, at every run. # begins a comment line.",
     ),
 ]
 SkipUnreadable = Annotated[
     bool,
     typer.Option(
-        "--skip-unreadable", help="Skip and report unreadable files that are in no earlier backup."
+        "--skip-unreadable",
+        description="Skip and report unreadable files that are in no earlier backup.",
     ),
 ]
 At = Annotated[
     str | None,
     typer.Option(
         metavar="DATE|NUMBER",
-        help="Use the last backup up to this date or time, or the backup with this number.",
+        description="Use the last backup up to this date or time, or the backup with this number.",
         show_default="newest",
     ),
 ]
 Device = Annotated[
-    str | None, typer.Option(metavar="NAME", help="Use the backups of the device with this name.")
+    str | None,
+    typer.Option(metavar="NAME", description="Use the backups of the device with this name."),
 ]
 AlsoDigits = Annotated[
     bool,
-    typer.Option("--also-digits", help="Also show the key as 64 digits, as a fallback."),
+    typer.Option("--also-digits", description="Also show the key as 64 digits, as a fallback."),
 ]
-HasPassword = Annotated[bool, typer.Option("--password", help="Recover the key by its password.")]
-HasDigits = Annotated[bool, typer.Option("--key", help="Recover the key from its 64 digits.")]
+HasPassword = Annotated[
+    bool, typer.Option("--password", description="Recover the key by its password.")
+]
+HasDigits = Annotated[
+    bool, typer.Option("--key", description="Recover the key from its 64 digits.")
+]
 YesGuess = Annotated[
-    bool, typer.Option("--yes", help="Do not ask for confirmation when few guesses remain.")
+    bool, typer.Option("--yes", description="Do not ask for confirmation when few guesses remain.")
 ]

@@ -18,7 +18,6 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, Self
 
 from quorumvault.backup.errors import BackupError
-from quorumvault.backup.key.lock_state import KEY_LOST
 from quorumvault.backup.patterns import MAX_QUOTED
 from quorumvault.storage.messages import Message, field_values, message_of
 from quorumvault_cli.backup.advice import with_advice
@@ -59,7 +58,7 @@ def print_line(text: str) -> None:
 
 
 def say_some(lines: Sequence[str | Notice | Kept]) -> None:
-    """Print warnings to stderr; of a long list only the first ones."""
+    """Print at most MAX_LINES warnings to stderr, and then how many more there are."""
     for line in lines[:MAX_LINES]:
         say(one_line(with_advice(line)), style="yellow")
     if len(lines) > MAX_LINES:
@@ -67,7 +66,7 @@ def say_some(lines: Sequence[str | Notice | Kept]) -> None:
 
 
 def some_patterns(patterns: Sequence[str]) -> str:
-    """The first patterns of a list, in one line."""
+    """Return the first patterns of a list in one line, followed by the number of the others."""
     more = f" and {len(patterns) - MAX_LINES:,} more" if len(patterns) > MAX_LINES else ""
     return ", ".join(each[:MAX_QUOTED] for each in patterns[:MAX_LINES]) + more
 
@@ -89,15 +88,10 @@ def local_time(seconds: float) -> str:
 
 
 def plural(count: int, thing: str) -> str:
-    """1 file; 2,000 files."""
+    """Return a count with its noun, such as "1 file" or "2,000 files"."""
     return f"{count:,} {thing}" + ("" if count == 1 else "s")
 
 
-REPAIRS: Final = {
-    "gone": "`quorumvault backup change-password`, or `quorumvault backup switch --key`",
-    "exhausted": "`quorumvault backup change-password`",
-    "reverted": "`quorumvault backup change-password`, or `quorumvault backup recover`",
-}
 REPAIR_NEW_KEY: Final = (
     "The vault may have neither this device's key nor the new one. Get the new key with"
     " `quorumvault backup recover`. If its password no longer works, first run"
@@ -106,30 +100,19 @@ REPAIR_NEW_KEY: Final = (
 
 
 def lock_text(lock: KeyLock, *, key_replaced: bool = False) -> str | None:
-    """What the owner should know of the password, with the command to type; None if all is well."""
-    if lock.code == "held":
-        return None
-    why = "" if lock.no_answer is None else f" ({lock.no_answer})"
-    if lock.warning is not None:
-        text = f"{lock.warning} Next: {REPAIRS.get(lock.code, '`quorumvault backup recover`')}."
-        if key_replaced and lock.code in KEY_LOST:  # these repairs refuse a replaced key
-            text = REPAIR_NEW_KEY
-        return f"{text} The vault did not answer this time{why}." if why else text
-    last = ""
-    if lock.known_s is not None:
-        last = f"; it had it on {local_time(lock.known_s)}, and no backup has checked that since"
-    return f"The vault did not say whether it still has the key{why}{last}."
+    """Return a warning about the key in the vault, with the command to type, or None."""
+    if key_replaced and lock.code in {"gone", "exhausted", "reverted"}:
+        return REPAIR_NEW_KEY  # the usual repairs refuse a replaced key
+    return lock.warning and with_advice(message_of(lock, lock.warning))
 
 
 def unfinished_text(status: Status) -> str:
-    """What was interrupted, with the commands that end it."""
-    if status.disabling:
-        return f"{status.unfinished} (`quorumvault backup disable`, or `disable --cancel`)"
+    """Describe the interrupted operation, with the commands that complete or cancel it."""
     return with_advice(message_of(status, status.unfinished or ""))
 
 
 def speed(count: int, seconds: float) -> str:
-    """The speed in brackets; empty for small amounts."""
+    """Return the transfer speed in parentheses, or "" if too few bytes were transferred."""
     return f" ({size(count / max(seconds, 0.001))}/s)" if count >= MIN_BYTES_FOR_SPEED else ""
 
 
@@ -210,8 +193,9 @@ class Bars:
 def stoppable(console: Console) -> Iterator[threading.Event]:
     """Ctrl-C and SIGTERM set the event, so that the work stops where it can be resumed.
 
-    A second signal ends the process at once, because a thread may wait for minutes for a provider
-    that does not answer; like a kill, this loses nothing. Outside the main thread it has no effect.
+    A second signal ends the process at once, because a thread may wait for minutes for a storage
+    that does not answer. That is as safe as killing the process. Outside the main thread, no signal
+    handler is installed.
     """
     stop = threading.Event()
     if threading.current_thread() is not threading.main_thread():
@@ -237,7 +221,11 @@ def stoppable(console: Console) -> Iterator[threading.Event]:
 
 
 def plain(value: object) -> object:
-    """A result as JSON types: bytes in hexadecimal, dataclasses as objects, texts with advice."""
+    """Convert a result to values that JSON can encode.
+
+    Bytes become hexadecimal text, and dataclasses become objects. A message from the backup library
+    becomes text that includes the commands which it advises.
+    """
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return as_dict(value)
     if isinstance(value, Message):

@@ -1,8 +1,8 @@
 """Questions of `quorumvault backup`: passwords, the 64 digits, and confirmation before a guess.
 
-Passwords are typed hidden; the digits are visible while typed, because they are long and were on
-the screen a moment ago. Without a terminal a file answers, or the command ends and names the option
-that is missing.
+Passwords are hidden while they are typed. The digits are visible, because they are long and were on
+the screen a moment ago. Without a terminal, the answers are read from files. If none is given, the
+command ends and names the missing option.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
 MAX_GROUPS: Final = 4
-"""If more groups are wrong, all digits are typed again."""
+"""If more than this many groups of digits are wrong, the user must type all 64 digits again."""
 FEW_GUESSES: Final = 3
 """When only this many guesses remain, each one needs a confirmation."""
 STRENGTH_STYLES: Final = ("red", "red", "yellow", "green", "green")
@@ -112,7 +112,10 @@ def current_password(source: str | None) -> str | bytes:
 
 
 def guess(source: str | None, refused: Collection[str | bytes]) -> str | bytes:
-    """The password for one guess, typed or from a file; `refused` has the earlier ones."""
+    """Read the password for one guess, from the terminal or from a file.
+
+    `refused` has the passwords that the vault has already refused during this command.
+    """
     file = _file_of(source, "the password", "--password-file")
     return ask_guess("Password", refused) if file is None else _password_of(file)
 
@@ -204,7 +207,11 @@ def _write_digits(file: Path, shown: str, option: str) -> str:
 
 
 def _as_no_digit(error: UnicodeError) -> tuple[str, int]:
-    """A byte that is not text is never a digit. In old code pages it separates, or is a letter."""
+    """Replace undecodable bytes in the 64 digits; this is an error handler for a codec.
+
+    Such a byte is never a digit. In legacy code pages, bytes below 0xC0 are mostly separators and
+    become spaces. The others are mostly letters, and become "x".
+    """
     found = cast("UnicodeDecodeError", error)
     data = found.object[found.start : found.end]
     return "".join(" " if byte < 0xC0 else "x" for byte in data), found.end
@@ -250,7 +257,7 @@ def check_digits_file(
 
 
 def is_inside(file: Path, folder: Path) -> bool:
-    """Whether the file is or would be below the folder, by whatever name."""
+    """Whether the file is below the folder, or would be once created, even through a link."""
     folder = folder.resolve()
     return any(
         parent == folder or (parent.exists() and folder.exists() and parent.samefile(folder))
@@ -297,7 +304,10 @@ def _ask_digits() -> str:
 
 
 def _ask_again(typed: str, wrong: MistypedDigits) -> str:
-    """Ask only for the wrong groups, if they are known; returns all digits."""
+    """Ask the user to retype the wrong groups of digits, and return all 64 digits.
+
+    If the wrong groups are unknown or too many, all digits are typed again.
+    """
     groups = digits.groups_to_retype(typed, wrong)
     if not 0 < len(groups) <= MAX_GROUPS:
         return _ask_digits()

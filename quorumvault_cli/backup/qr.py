@@ -13,9 +13,11 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 QUIET: Final = 2
-"""Modules around the code. The standard has 4; scanners accept 2, and then it fits in 24 lines."""
+"""The width of the blank border around the QR code, in modules (its squares). The standard asks for
+4, but scanners accept 2, and the code then fits into 24 lines."""
 HALVES: Final = {(0, 0): "█", (0, 1): "▀", (1, 0): "▄", (1, 1): " "}
-"""(upper, lower) module; 1 is dark, and only light modules are drawn."""
+"""Maps an (upper, lower) pair of modules to the character that shows it. 1 is a dark module, and
+only light modules are drawn."""
 BLACK_ON_WHITE: Final = "\x1b[97;40m"
 PLAIN: Final = "\x1b[0m"
 

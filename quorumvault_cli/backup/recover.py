@@ -1,7 +1,7 @@
-"""What `quorumvault backup` recover and restore do: first the key, then the files.
+"""Implements `quorumvault backup recover` and `restore`: get the key, then restore the files.
 
-Before every guess it asks the vault how many remain, which uses up none, and before the last ones
-it asks for confirmation.
+Before every guess, the command asks the vault how many guesses remain, which costs no guess. If
+only a few remain, it asks the user for confirmation.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ def restore(
 def _report_losses(
     session: Session, restored: Restored, result: dict[str, object], *, from_older: bool
 ) -> NoReturn:
-    """Name every file that was left out, and end with the error that all or nothing would give."""
+    """List the files that were not restored from this backup, and end the command with an error."""
     there = plural(restored.files + restored.existing, "file")
     done = f"backup {restored.generation} is restored only in part: {there} in {restored.target}"
     codes = {each.code for each in restored.notices}
@@ -157,7 +157,7 @@ def _recover_key(session: Session, recovery: Recovery) -> None:
 
 
 def _ask_device(session: Session) -> str | None:
-    """Whose backup is wanted; None if there is no choice."""
+    """Ask which device's backup to restore; return None if there is at most one device."""
     devices = session.backup.devices()
     if len(devices) <= 1:
         return None
@@ -177,7 +177,7 @@ def _ask_device(session: Session) -> str | None:
 
 
 def _method(session: Session) -> Lock:
-    """What protects the key: from the profile, or the user."""
+    """Return whether a password or 64 digits protect the key; ask if the profile does not say."""
     if session.backup.status().mode != "off":
         return session.lock()
     if not can_ask():
@@ -208,8 +208,10 @@ def _recover_with_password(
         remaining = _guesses(session)
         if remaining is None:
             raise NotRegistered(
-                "the vault has no key for this account: check --account; if you have 64 digits, use"
-                " --key"
+                "the vault has no key for this account. Check --account or the token; if the"
+                " account has a new id, use a token for its former id. If you have 64 digits, use"
+                " --key. If another device still has the key, make a backup there and follow its"
+                " advice"
             )
         if not remaining and not _can_repeat(session):
             raise Exhausted(NO_GUESSES)
@@ -234,7 +236,12 @@ def _recover_with_password(
 
 
 def _confirm_link(error: AlreadyEnabled, *, is_typed: bool) -> None:
-    """End the command, unless linking the keys is the remedy and the user agrees to it."""
+    """Ask whether to link the vault's key with the different key of this device's backups.
+
+    Once the keys are linked, this device uses the vault's key, which then also opens the device's
+    existing backups. The command ends if the user declines, if nobody can be asked, or if linking
+    would not resolve `error`.
+    """
     if LINK_KEYS not in error.remedies or not can_ask():
         raise error
     say("The password is right, but its key is not the one that this device's backups have.")

@@ -153,7 +153,7 @@ def storage_options(given: list[str] | None) -> tuple[str, ...]:
 
 
 def _names(key: str, value: str) -> Iterator[str]:
-    """The option's name, and the names inside of a JSON object."""
+    """Yield a storage option's name and, if its value is JSON, the field names in that value."""
     yield key
     if key.endswith(":"):
         with contextlib.suppress(ValueError, RecursionError):

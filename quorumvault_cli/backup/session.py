@@ -19,7 +19,7 @@ import typer
 from quorumvault._constants import DEFAULT_TIMEOUT_S
 from quorumvault._internal import SavedState
 from quorumvault.backup.client import Backup
-from quorumvault.backup.errors import BackupError, Cancelled, Damaged, NotEnabled
+from quorumvault.backup.errors import BackupError, Cancelled, Damaged, FutureVersion, NotEnabled
 from quorumvault.backup.key.changes import FINISH_SWITCH
 from quorumvault.backup.key.device_profile import VAULT_FILE, DeviceProfile
 from quorumvault.backup.key.replaced_keys import REPLACED
@@ -27,6 +27,7 @@ from quorumvault.backup.operations.back_up import log
 from quorumvault.errors import Denied, VaultError
 from quorumvault.storage import urls
 from quorumvault.storage.client import Storage
+from quorumvault.storage.errors import ObjectRefused
 from quorumvault.storage.messages import Message
 from quorumvault_cli.backup import saved_settings
 from quorumvault_cli.backup.errors import Refused, Reported, code_of, exit_code, facts, message
@@ -49,6 +50,7 @@ from quorumvault_cli.vault_access import (
     report_unused_pins,
     vault_access,
 )
+from quorumvault_engines.inputs import InputError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -58,7 +60,7 @@ if TYPE_CHECKING:
     from quorumvault_cli.backup.saved_settings import Settings
 
 STORAGE_VARIABLE: Final = "QUORUMVAULT_STORAGE"
-"""Names the storage of a profile that has none yet."""
+"""The environment variable that names the storage for a profile that has none yet."""
 
 CONTINUES: Final = "The same command continues what was begun."
 
@@ -116,17 +118,24 @@ class Session:
             text = unfinished_text(status)
             say(one_line(f"{text[0].upper()}{text[1:]}."))
 
-    def report_replaced(self) -> bool:
-        """Warn if another device has replaced the key; returns whether one has."""
-        replaced = self.backup.status(ask_storage="briefly").key_replaced
+    def report_replaced(self, *, needs_storage: bool = False) -> bool:
+        """Warn if another device has replaced the key; returns whether one has.
+
+        The answer comes from the storage. With `needs_storage`, the command's own connection is
+        used, and a failure of the storage ends the command. Otherwise the storage is asked only
+        briefly.
+        """
+        replaced = False
+        with suppress(ObjectRefused, FutureVersion):
+            replaced = self.backup.status(ask_storage=needs_storage or "briefly").key_replaced
         if replaced:
             say_some([Message("This device's key is outdated: ", REPLACED, ".")])
         return replaced
 
     def report_lock(self, lock: KeyLock | None) -> None:
-        """Print what the owner should know of the vault's key, if anything."""
+        """Print the warning about the state of the key in the vault, if there is one."""
         if lock is not None and (text := lock_text(lock)) is not None:
-            say(one_line(text), style="yellow" if lock.warning else None)
+            say(one_line(text), style="yellow")
 
     def report(self, result: dict[str, object], text: str) -> None:
         """Print the result: as JSON on stdout, or as text on stderr."""
@@ -143,15 +152,16 @@ def open_session(
     *,
     needs_storage: bool = True,
     device_name: str | None = None,
+    new_account: bool = False,
 ) -> Iterator[Session]:
-    """Open the backup of these options. An error in the block ends the command.
+    """Open the backup of these options. An error in the `with` block ends the command.
 
     Args:
         options: of the command.
         after_ctrl_c: what the user should know when the command is interrupted.
         needs_storage: refuse when the options and the profile have no storage.
         device_name: a new name for this device.
-
+        new_account: the options may name another account than the profile has.
     """
     disable_core_dumps()
     with reporting_errors(options.output, after_ctrl_c):
@@ -173,14 +183,18 @@ def open_session(
             storage_options=saved_settings.option_values(settings.storage_options),
         )
         with backup, _undone_if_refused(DeviceProfile(profile), former):
-            _check_account(backup, former, settings)
+            if not new_account:
+                _check_account(backup, former, settings)
             vault = partial(open_vault, profile / VAULT_FILE)
             yield Session(backup, profile, settings, former, options.output, vault, tokens)
 
 
 @contextmanager
 def _undone_if_refused(device: DeviceProfile, former: Settings) -> Iterator[None]:
-    """A command that fails before it has begun a key ties the profile to no vault or storage."""
+    """Restore the profile's former settings if the command fails before it starts to set up a key.
+
+    The profile is then not tied to the vault or storage that the failed command named.
+    """
     device.forget_unused_vault()  # an earlier command may have been killed
     try:
         yield
@@ -196,7 +210,11 @@ def _undone_if_refused(device: DeviceProfile, former: Settings) -> Iterator[None
 
 @contextmanager
 def reporting_errors(output: TextFormat, after_ctrl_c: str = "") -> Iterator[None]:
-    """Turn every error into JSON, if wanted, and an exit code."""
+    """End the command with a message and an exit code if the `with` block raises an error.
+
+    If `output` selects JSON, the error is printed as JSON. `after_ctrl_c` is the advice for a user
+    who interrupts the command.
+    """
     try:
         yield
     except (KeyboardInterrupt, EOFError, Cancelled) as error:
@@ -327,7 +345,10 @@ def merge(former: Settings, options: BackupOptions) -> Settings:
 
 
 def _token_changes(options: BackupOptions) -> dict[str, object]:
-    """A token command replaces the saved token file, and the reverse."""
+    """Return the settings to change because the options name another source of tokens.
+
+    A token command replaces the saved token file, and a token file replaces the saved command.
+    """
     if isinstance(options, BackupVaultOptions):
         check_one_token(options)
         if options.token_file is not None:
@@ -344,7 +365,7 @@ def _given_token_command(options: BackupOptions) -> str | None:
 
 
 def absolute(path: Path) -> str:
-    """The same path from every working directory."""
+    """Return the absolute path, without resolving links."""
     return os.path.abspath(path)  # noqa: PTH100 - does not resolve links
 
 
@@ -395,7 +416,11 @@ def _tokens(profile: Path, settings: Settings, options: BackupOptions) -> Callab
     tokens = CommandTokens(settings.token_command, _timeout_s(options))
 
     def of_own_profile() -> str:
-        """Root may use another user's profile, but that user must not choose what root runs."""
+        """Run the saved token command, but only for the user who owns the profile.
+
+        Root may use another user's profile, but that user must not be able to choose what root
+        runs.
+        """
         if profile.stat().st_uid != os.geteuid():
             raise Denied(
                 "the saved --token-command is run only for the owner of the profile; run this"
@@ -409,21 +434,32 @@ def _tokens(profile: Path, settings: Settings, options: BackupOptions) -> Callab
 def _vault_opener(
     settings: Settings, options: BackupOptions, tokens: Callable[[], str] | None
 ) -> Callable[[Path], Vault]:
-    """Opens the vault when it is needed; with 64 digits it never is."""
+    """Return a function that opens the vault on demand. A key with 64 digits needs no vault."""
     is_named = isinstance(options, BackupVaultOptions) and options.account
     if settings.connection is None and not is_named:
         # Without a file, the saved name may be only a label, and a profile cannot change it.
         settings = msgspec.structs.replace(settings, account=None)
     wanted = _vault_options(settings, _timeout_s(options))
-    return lambda state: vault_access(wanted, tokens).open_vault(state)
+
+    def open_vault(state: Path) -> Vault:
+        try:
+            access = vault_access(wanted, tokens, nfd_guess=True)
+        except typer.BadParameter as error:  # a backup's warning quotes only errors that it knows
+            raise InputError(error.message) from error
+        if tokens is not None:  # a slow command must not use up a backup's short wait for the vault
+            tokens()
+        return access.open_vault(state)
+
+    return open_vault
 
 
 def _check_account(backup: Backup, former: Settings, settings: Settings) -> None:
-    """Refuse another account: a profile with a password belongs to one account."""
+    """Refuse a change of account if the profile's key is protected by a password."""
     if settings.account != former.account and backup.status().mode == "password":
         raise Refused(
             f"this profile belongs to the account {former.account}: use another profile"
-            " (--profile NAME) for another account",
+            " (--profile NAME) for another account. If the account has a new name, give it to"
+            " `quorumvault backup change-password --new-account`",
             Exit.CONFLICT,
             "other-account",
         )
@@ -432,7 +468,7 @@ def _check_account(backup: Backup, former: Settings, settings: Settings) -> None
 def _for_account(
     profile: Path, former: Settings, settings: Settings, open_vault: Callable[[Path], Vault]
 ) -> Callable[[Path], Vault]:
-    """Start a new state file when the account changes.
+    """Wrap `open_vault` so that it starts a new state file if the account has changed.
 
     What the vault answered for a mistyped account must not affect the right one. So the account is
     saved in the profile before the first call to the vault.

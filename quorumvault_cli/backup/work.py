@@ -1,7 +1,7 @@
-"""What `quorumvault backup` list, verify and status do.
+"""Implements the commands list, verify and status of `quorumvault backup`.
 
-In a module of its own because the backup client takes a third of a second to import, and help does
-not need it.
+They have their own module, because the backup client takes a third of a second to import, and
+printing help does not need it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from quorumvault.backup.errors import NoBackup
-from quorumvault.backup.paths import comparable_device
+from quorumvault.backup.paths import comparable_device, real_path
 from quorumvault_cli import pasting
 from quorumvault_cli.backup import last_run
 from quorumvault_cli.backup.errors import NO_GUESSES
@@ -49,7 +49,7 @@ UNCHANGED = "Nothing was changed."
 def list_backups(options: BackupOptions, device: str | None, number: int | None) -> None:
     """List all backups, or those of one device or with one number."""
     with open_session(options, UNCHANGED) as session:
-        session.report_replaced()
+        session.report_replaced(needs_storage=True)
         found = session.backup.list()
         if device is not None:
             names = ", ".join(dict.fromkeys(each.device for each in found if each.device))
@@ -90,7 +90,7 @@ def list_backups(options: BackupOptions, device: str | None, number: int | None)
 
 
 def _contents(backup: Summary) -> tuple[str, str, str]:
-    """The time, the number of files and their size, which are unknown without the manifest."""
+    """Return a backup's time, file count and size as text; each is "?" without the manifest."""
     if backup.damage and not backup.created_s:
         return "?", "?", "?"
     return local_time(backup.created_s), f"{backup.files:,}", size(backup.bytes)
@@ -108,10 +108,14 @@ def _remark(backup: Summary) -> str:
 def list_files(options: BackupOptions, selection: Selection) -> None:
     """List the files and folders of one backup."""
     with open_session(options, UNCHANGED) as session:
-        session.report_replaced()
+        session.report_replaced(needs_storage=True)
         items = session.backup.files(**vars(selection))
         if session.output is TextFormat.JSON:
-            print_stream("files", (as_dict(each) for each in items))
+            rows = (
+                as_dict(each) | {"path": real_path(each.path), "target": real_path(each.target)}
+                for each in items
+            )
+            print_stream("files", rows)
             return
         for each in items:
             folder = each.kind == "folder"
@@ -124,7 +128,7 @@ def list_files(options: BackupOptions, selection: Selection) -> None:
 def verify(options: BackupOptions, selection: Selection) -> None:
     """Read a whole backup and check it."""
     with open_session(options, "Nothing was changed; the next check starts again.") as session:
-        session.report_replaced()
+        session.report_replaced(needs_storage=True)
         with Bars(console) as bars, stoppable(console) as stop:
             checked = session.backup.verify(**vars(selection), progress=bars, stop=stop)
         session.report(
@@ -170,7 +174,7 @@ def _guesses_left(found: Status, remaining: int | None) -> str:
     return str(remaining) if remaining else pasting.completed(f"0; {NO_GUESSES}")
 
 
-def _run_lines(run: LastRun) -> Iterator[tuple[str, str]]:
+def _run_lines(run: LastRun, trouble: str | None) -> Iterator[tuple[str, str]]:
     when = local_time(run.started_s)
     if run.outcome == "failed":
         yield "last run", f"{when}, failed: {run.error}"
@@ -184,7 +188,7 @@ def _run_lines(run: LastRun) -> Iterator[tuple[str, str]]:
         yield from _some("skipped", list(backup.skipped))
         yield from _some("not read", [each.message for each in backup.kept])
         yield from _some("notice", [each.message for each in backup.notices])
-        if backup.vault is not None:
+        if backup.vault not in {None, trouble}:
             yield "notice", f"At the last backup: {backup.vault}"
     yield from _some(
         "earlier", [f"At backup {each.generation}: {each.message}" for each in run.losses]
@@ -200,12 +204,10 @@ def _some(name: str, texts: list[str]) -> Iterator[tuple[str, str]]:
 def _status_lines(
     session: Session, found: Status, run: LastRun | None
 ) -> Iterator[tuple[str, str]]:
-    yield from _backup_lines(found)
+    trouble = None if found.lock is None else lock_text(found.lock, key_replaced=found.key_replaced)
+    yield from _backup_lines(found, trouble)
     if run is not None:
-        yield from _run_lines(run)
-    settings = session.settings
-    if settings.token_file and found.lock is not None and found.lock.no_answer:
-        yield "token", "if it has expired, give `quorumvault backup create` a --token-command"
+        yield from _run_lines(run, trouble)
     if found.damaged_objects:
         advice = (
             "`quorumvault backup create` uploads again what this device still has, and `verify`"
@@ -234,11 +236,10 @@ def _settings_lines(session: Session) -> Iterator[tuple[str, str]]:
     yield "profile", str(session.profile)
 
 
-def _backup_lines(found: Status) -> Iterator[tuple[str, str]]:
+def _backup_lines(found: Status, trouble: str | None) -> Iterator[tuple[str, str]]:
     if found.mode == "off":
         yield "backups", "off; `quorumvault backup enable` enables them, `restore` gets one back"
         return
-    trouble = None if found.lock is None else lock_text(found.lock, key_replaced=found.key_replaced)
     if trouble is None:
         yield "backups", f"on, with {'a password' if found.mode == 'password' else '64 digits'}"
     else:
@@ -255,7 +256,7 @@ def _backup_lines(found: Status) -> Iterator[tuple[str, str]]:
     yield "keep", f"a replaced backup stays for {plural(found.keep_days, 'day')}"
     if found.last_created_s is not None:
         yield "last backup", f"{local_time(found.last_created_s)}, number {found.generation}"
-    elif found.generation:
-        yield "last backup", f"number {found.generation}, by another device"
+    elif found.generation:  # It has read another device's backup, which may be gone by now.
+        yield "last backup", "none from this device: `quorumvault backup create PATHS…` creates one"
     else:
         yield "last backup", "none yet: `quorumvault backup create PATHS…` creates one"

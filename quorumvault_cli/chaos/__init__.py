@@ -50,10 +50,11 @@ TITLES: Final = {
     "entries": "log entries committed",
     "frames": "messages between nodes",
     "restored_keys": "keys restored",
+    "deleted_keys": "what happened to deleted keys",
     "moves": "restarts with another number of workers",
     "cluster_seconds_per_cpu_second": "virtual seconds per second of CPU time",
 }
-"""The words for those keys of the JSON totals that do not explain themselves."""
+"""The labels in the text output for those keys of the JSON totals that are not self-explanatory."""
 
 
 @app.command("sim")
@@ -62,39 +63,45 @@ def sim(
     seeds: Annotated[
         str | None,
         typer.Option(
-            help="One seed, or a range such as 1..20 or 1.. (endless).", show_default="random"
+            description="One seed, or a range such as 1..20 or 1.. (endless).",
+            show_default="random",
         ),
     ] = None,
-    jobs: Annotated[int, typer.Option(min=1, max=64, help="Parallel processes.")] = 1,
+    jobs: Annotated[int, typer.Option(ge=1, le=64, description="Parallel processes.")] = 1,
     seconds: Annotated[
-        float, typer.Option(min=1, max=3_600, help="Virtual seconds of load per seed.")
+        float, typer.Option(ge=1, le=3_600, description="Virtual seconds of load per seed.")
     ] = 20.0,
     cpu_minutes: Annotated[
         float | None,
-        typer.Option(min=0, help="Stop after this many minutes of CPU time."),
+        typer.Option(ge=0, description="Stop after this many minutes of CPU time."),
     ] = None,
-    shards: Annotated[int, typer.Option(min=1, max=16, help="The number of shards.")] = 2,
+    shards: Annotated[int, typer.Option(ge=1, le=16, description="The number of shards.")] = 2,
     workers: Annotated[
         int | None,
         typer.Option(
-            min=1,
-            max=16,
-            help="The most workers that a node starts with.",
+            ge=1,
+            le=16,
+            description="The most workers that a node starts with.",
             show_default="chosen by the seed",
         ),
     ] = None,
     restores: Annotated[
         int,
-        typer.Option(min=0, max=16, help="How often each run destroys and restores the vault."),
+        typer.Option(
+            ge=0, le=16, description="How often each run destroys and restores the vault."
+        ),
     ] = 0,
     faults: Annotated[
-        str, typer.Option(help="The kinds of faults, separated by commas.", show_default="all")
+        str,
+        typer.Option(description="The kinds of faults, separated by commas.", show_default="all"),
     ] = "",
     schedule: Annotated[
-        Path | None, typer.Option(help="Replay the saved plan of a failed run.")
+        Path | None, typer.Option(description="Replay the saved plan of a failed run.")
     ] = None,
-    report: Annotated[Path | None, typer.Option(help="Write the totals here as JSON.")] = None,
-    keep: Annotated[Path, typer.Option(help="Save the plans of failed runs here.")] = Path(),
+    report: Annotated[
+        Path | None, typer.Option(description="Write the totals here as JSON.")
+    ] = None,
+    keep: Annotated[Path, typer.Option(description="Save the plans of failed runs here.")] = Path(),
     output: TextOutput = TextFormat.TEXT,
 ) -> None:
     """Simulate a vault with faults and clients in virtual time, and check the safety rules.
@@ -157,7 +164,11 @@ def sim(
 
 
 class _Signal(SystemExit):
-    """SIGINT or SIGTERM. An asyncio task would keep another exception as its result."""
+    """Raised on SIGINT or SIGTERM.
+
+    It is a SystemExit, because an asyncio task would catch an ordinary exception and keep it as its
+    result.
+    """
 
     def __init__(self, number: int) -> None:
         super().__init__(number)
@@ -180,7 +191,7 @@ def _signals_raise() -> Iterator[None]:
 
 
 def _seeds(text: str) -> Iterator[int]:
-    """The numbers in `A..B` or `A-B`, `A..` (without end) or `A`."""
+    """Parse --seeds, and return its numbers: `A..B` or `A-B`, `A..` (without end), or `A` alone."""
     first, dots, last = re.sub(r"(?<=\d) ?[-\u2013]", "..", text).partition("..")
     try:
         start = int(first)
@@ -249,7 +260,7 @@ class _Progress:
             self._status.stop()
 
     def update(self, verdict: Verdict, totals: SimTotals) -> None:
-        """One more seed is done."""
+        """Show the progress after one more seed has finished."""
         self.totals = totals
         text = (
             f"seed {verdict.plan.seed}: {totals.seeds} seed{'s' * (totals.seeds != 1)},"

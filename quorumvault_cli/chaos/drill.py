@@ -32,17 +32,19 @@ def drill(
     *,
     key: ProbeKey = None,
     duration: Annotated[
-        int, typer.Option(min=1, max=3_600, help="Seconds in which you can inject faults.")
+        int, typer.Option(ge=1, le=3_600, description="Seconds in which you can inject faults.")
     ] = 120,
     wait: Annotated[
         int,
         typer.Option(
-            min=1, max=3_600, help="Seconds to wait for the vault at the start and at the end."
+            ge=1, le=3_600, description="Seconds to wait for the vault at the start and at the end."
         ),
     ] = 60,
     name: Annotated[
         str | None,
-        typer.Option(help="Use the accounts drill-NAME-1 to drill-NAME-10.", show_default="random"),
+        typer.Option(
+            description="Use the accounts drill-NAME-1 to drill-NAME-10.", show_default="random"
+        ),
     ] = None,
     html: HtmlFile = None,
     output: TextOutput = TextFormat.TEXT,
@@ -93,14 +95,17 @@ async def _run(one: Drill) -> DrillReport:
 
 
 class _LiveTable:
-    """Prints rows on stderr, so that a terminal and a log both keep the whole course."""
+    """Prints the drill's progress on stderr as new rows, so that earlier rows stay visible."""
 
     def __init__(self) -> None:
         self._states: list[str] = []
         self._printed_s = -ROW_EVERY_S
 
     def say(self, text: str) -> None:
-        """Print a line. A fault may cut the terminal off, and the drill must still clean up."""
+        """Print a line, and ignore errors.
+
+        An injected fault may disconnect the terminal, and the drill must still clean up.
+        """
         with suppress(OSError):
             print_message(text)
 

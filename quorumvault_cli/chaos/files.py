@@ -18,8 +18,8 @@ STDOUT: Final = Path("-")
 HtmlFile = Annotated[
     Path | None,
     typer.Option(
-        help="Also write the report, with a timeline, to this HTML file. With -, the HTML goes "
-        "to stdout and the usual output to stderr.",
+        description="Also write the report, with a timeline, to this HTML file. "
+        "With -, the HTML goes to stdout and the usual output to stderr.",
         allow_dash=True,
     ),
 ]
@@ -38,7 +38,10 @@ def check_writable(path: Path | None) -> None:
 
 
 def write_file(path: Path, write: Callable[[Path], object], unwritten: list[str]) -> None:
-    """Write a file; after a long run, an error must not hide the result."""
+    """Write a file, and append any error to `unwritten` instead of raising it.
+
+    After a long run, a failed write must not keep the result from being shown.
+    """
     try:
         write(path)
     except OSError as error:

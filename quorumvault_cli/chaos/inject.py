@@ -27,15 +27,20 @@ CONNECTION_VARIABLE: Final = "QUORUMVAULT_CONNECTION"
 def inject(
     fault: Annotated[
         list[str],
-        typer.Argument(help="A fault, its nodes and its fields, such as: disk-slow 1 2 ms=800"),
+        typer.Argument(
+            description="A fault, its nodes and its fields, such as: disk-slow 1 2 ms=800"
+        ),
     ],
     *,
     connection: Annotated[
-        Path | None, typer.Option(envvar=CONNECTION_VARIABLE, help="The demo's connection file.")
+        Path | None,
+        typer.Option(envvar=CONNECTION_VARIABLE, description="The demo's connection file."),
     ] = None,
     compose: Annotated[
         Path | None,
-        typer.Option(help="Break the Compose stack that was started from this folder, deploy."),
+        typer.Option(
+            description="Break the Compose stack that was started from this folder, deploy."
+        ),
     ] = None,
 ) -> None:
     """Inject a fault into a running demo or Compose stack, and return when it is in force.
@@ -92,7 +97,10 @@ async def _inject_into_stack(driver: ComposeDriver, words: list[str]) -> None:
 
 
 async def _serve_stack(driver: ComposeDriver) -> None:
-    """Print the project and the connection file when the stack is ready for a test."""
+    """Accept fault commands for a Compose stack until stdin closes.
+
+    The project and the connection file are printed once the stack is ready for a test.
+    """
     from chaos.commands import Commands
     from chaos.control import Control
 

@@ -62,54 +62,62 @@ def list_scenarios() -> None:
 def run(
     *,
     driver: Annotated[
-        DriverName, typer.Option(help="Run the nodes as processes or in containers.")
+        DriverName, typer.Option(description="Run the nodes as processes or in containers.")
     ] = DriverName.PROCESS,
-    scenario: Annotated[str | None, typer.Option(help="A name from `chaos list`.")] = None,
+    scenario: Annotated[str | None, typer.Option(description="A name from `chaos list`.")] = None,
     drawn: Annotated[
-        bool, typer.Option("--random", help="Generate the faults from the seed.")
+        bool, typer.Option("--random", description="Generate the faults from the seed.")
     ] = False,
     schedule: Annotated[
-        Path | None, typer.Option(help="Play the faults in this file, with lines like: 2.5 kill 1")
+        Path | None,
+        typer.Option(description="Play the faults in this file, with lines like: 2.5 kill 1"),
     ] = None,
     save_schedule: Annotated[
-        Path | None, typer.Option(help="Write the faults that were played here, for --schedule.")
+        Path | None,
+        typer.Option(description="Write the faults that were played here, for --schedule."),
     ] = None,
     seed: Annotated[
         int | None,
-        typer.Option(min=0, help="The seed for faults and clients.", show_default="random"),
+        typer.Option(ge=0, description="The seed for faults and clients.", show_default="random"),
     ] = None,
     duration: Annotated[
         int | None,
         typer.Option(
-            min=10, max=86_400, help="Seconds of load, with --random.", show_default=str(DURATION_S)
+            ge=10,
+            le=86_400,
+            description="Seconds of load, with --random.",
+            show_default=str(DURATION_S),
         ),
     ] = None,
     history: Annotated[
-        Path | None, typer.Option(help="Write all client calls and their answers to this file.")
+        Path | None,
+        typer.Option(description="Write all client calls and their answers to this file."),
     ] = None,
     report: Annotated[
-        Path | None, typer.Option(help="Write the report here, with a .json copy beside it.")
+        Path | None, typer.Option(description="Write the report here, with a .json copy beside it.")
     ] = None,
     html: HtmlFile = None,
     wan: Annotated[
         WanProfile | None,
-        typer.Option(help="Simulated latency, as in `demo`.", show_default="europe"),
+        typer.Option(description="Simulated latency, as in `demo`.", show_default="europe"),
     ] = None,
-    clients: Annotated[int, typer.Option(min=1, max=200, help="Concurrent clients.")] = 6,
-    shards: Annotated[int, typer.Option(min=1, max=64, help="The number of shards.")] = 3,
+    clients: Annotated[int, typer.Option(ge=1, le=200, description="Concurrent clients.")] = 6,
+    shards: Annotated[int, typer.Option(ge=1, le=64, description="The number of shards.")] = 3,
     workers: Annotated[
         str | None,
-        typer.Option(help="Processes per node, as in `demo`.", show_default="1"),
+        typer.Option(description="Processes per node, as in `demo`.", show_default="1"),
     ] = None,
     grace: Annotated[
         int,
-        typer.Option(min=1, max=600, callback=checked_grace, help="The grace period in seconds."),
+        typer.Option(
+            ge=1, le=600, callback=checked_grace, description="The grace period in seconds."
+        ),
     ] = 5,
     limit: Annotated[
-        int, typer.Option(min=1, max=100, help="The guesses of each account, at least 6.")
+        int, typer.Option(ge=1, le=100, description="The guesses of each account, at least 6.")
     ] = 10,
     root: Annotated[
-        Path | None, typer.Option(help="Keep all files in this new or empty folder.")
+        Path | None, typer.Option(description="Keep all files in this new or empty folder.")
     ] = None,
     output: TextOutput = TextFormat.TEXT,
 ) -> None:
@@ -200,7 +208,10 @@ def _publish(
 
 
 def _save_schedule(found: RunReport, grace: int, path: Path) -> None:
-    """A random run may delay its faults, so the file has their real times."""
+    """Write the faults of a run to a schedule file, from which the run can be repeated.
+
+    A random run may delay its faults, so the file has the times at which they were really injected.
+    """
     from chaos.faults import Planned
     from chaos.notation import write_schedule
 

@@ -20,6 +20,7 @@ from quorumvault_cli.options import (
     DryRun,
     Format,
     Output,
+    UndoPeriod,
     checked_grace,
 )
 from quorumvault_cli.output import print_json, print_message, table
@@ -41,45 +42,54 @@ def _print_words(words: Mapping[int, Sequence[str]]) -> None:
 
 @app.command("create")
 def create(
-    directory: Annotated[Path, typer.Argument(help="A new or empty directory.")],
-    name: Annotated[str, typer.Option(help="The vault's name, and the audience of its tokens.")],
+    directory: Annotated[Path, typer.Argument(description="A new or empty directory.")],
+    name: Annotated[
+        str, typer.Option(description="The vault's name, and the audience of its tokens.")
+    ],
     node: Annotated[
         list[str],
-        typer.Option(help="A node, as DATACENTER@HOST. Give five, in seat order."),
+        typer.Option(description="A node, as DATACENTER@HOST. Give five, in seat order."),
     ],
-    shards: Annotated[int, typer.Option(min=1, max=256, help="The number of shards.")] = 16,
+    shards: Annotated[int, typer.Option(ge=1, le=256, description="The number of shards.")] = 16,
     limit: Annotated[
         int,
-        typer.Option(min=1, max=100, help="The number of wrong guesses that destroy a key."),
+        typer.Option(ge=1, le=100, description="The number of wrong guesses that destroy a key."),
     ] = 10,
     grace: Annotated[
         int,
         typer.Option(
-            min=1,
-            max=86_400,
+            ge=1,
+            le=86_400,
             callback=checked_grace,
-            help="Seconds to send a proof after all guesses are used.",
+            description="Seconds to send a proof after all guesses are used.",
         ),
     ] = 86_400,
+    undo_period: UndoPeriod = None,
     shares_dir: Annotated[
         Path | None,
-        typer.Option(help="Write the recovery words to files here (mode 0600), not to stdout."),
+        typer.Option(
+            description="Write the recovery words to files here (mode 0600), not to stdout."
+        ),
     ] = None,
     sites: Annotated[
         bool,
         typer.Option(
-            "--sites", help="Write a file for each machine, and move the keys out of the directory."
+            "--sites",
+            description="Write a file for each machine, and move the keys out of the directory.",
         ),
     ] = False,
     tenant: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME", help="With --sites: create NAME.key to sign an app's tokens."),
+        typer.Option(
+            metavar="NAME", description="With --sites: create NAME.key to sign an app's tokens."
+        ),
     ] = None,
 ) -> None:
     """Create the keys, seat packages and certificates of a new vault.
 
-    Run it once, on an offline machine. You cannot change --shards, --limit or --grace later.
+    Run it once, on an offline machine. You cannot change --shards, --limit or the periods later.
     """
+    from cluster.limits import UNDO_S
     from cluster.membership.cluster_file import ClusterFileError
     from quorumvault_admin.create import create_cluster, parse_nodes, write_words
     from quorumvault_admin.site import hand_out
@@ -99,6 +109,7 @@ def create(
             shards=shards,
             limit=limit,
             grace_s=grace,
+            undo_s=undo_period or UNDO_S,
             hand_out=_print_words if shares_dir is None else partial(write_words, shares_dir),
         )
     except ClusterFileError as error:
@@ -131,17 +142,20 @@ def create(
 
 @app.command("deploy")
 def deploy(
-    inventory: Annotated[Path, typer.Argument(help="The machines; see docs/operate/install.md.")],
+    inventory: Annotated[
+        Path, typer.Argument(description="The machines; see docs/operate/install.md.")
+    ],
     seat: Annotated[
         list[int] | None,
-        typer.Option(min=1, max=5, help="Deploy only this seat.", show_default="all listed"),
+        typer.Option(ge=1, le=5, description="Deploy only this seat.", show_default="all listed"),
     ] = None,
     dry_run: DryRun = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Restart a node even if another node is not ready.")
+        bool,
+        typer.Option("--force", description="Restart a node even if another node is not ready."),
     ] = False,
     wait: Annotated[
-        int, typer.Option(min=1, help="Seconds to wait until a node serves clients.")
+        int, typer.Option(ge=1, description="Seconds to wait until a node serves clients.")
     ] = 300,
 ) -> None:
     """Install the package, configuration and certificates on the machines, one at a time.
@@ -188,7 +202,7 @@ def members(connection: AdminConnection, output: Output = Format.TABLE) -> None:
 
 
 def render_members(found: Members) -> list[str]:
-    """Return the lines of the table and the remarks."""
+    """Return the lines that `cluster members` prints: a table of the members, and remarks."""
     head = ("seat", "node", "DC", "votes in", "learns in", "ledgers", "revision")
     rows = [
         (m.seat, m.node, m.dc[:12], len(m.voter), len(m.learner), m.ledger, m.revision)
@@ -215,7 +229,7 @@ def render_members(found: Members) -> list[str]:
 def finalize(
     directory: ClusterDirectory,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only check that every node is upgraded.")
+        bool, typer.Option("--dry-run", description="Only check that every node is upgraded.")
     ] = False,
     output: Output = Format.TABLE,
 ) -> None:
@@ -258,21 +272,23 @@ def _finalize_summary(level: int, changed: Sequence[int], *, dry_run: bool) -> s
     if dry_run:
         return (
             f"Every node knows level {level}. Without --dry-run, {_nodes(changed)} would take it, "
-            "and older releases would no longer start. Nothing was changed."
+            "and older releases would no longer start. Until then, deletions are final. Nothing "
+            "was changed."
         )
     return (
-        f"The vault is at level {level}; older releases no longer start. Update every copy of "
-        "cluster.json that you keep."
+        f"The vault is at level {level}; older releases no longer start. From now on, a deletion "
+        "can be undone for a week. Update every copy of cluster.json that you keep."
     )
 
 
 @app.command("succession")
 def succession(
-    file: Annotated[Path, typer.Argument(help="The file to write; it must not exist.")],
-    current: Annotated[Path, typer.Option(help="The new vault's connection file.")],
-    previous: Annotated[Path, typer.Option(help="The old vault's connection file.")],
+    file: Annotated[Path, typer.Argument(description="The file to write; it must not exist.")],
+    current: Annotated[Path, typer.Option(description="The new vault's connection file.")],
+    previous: Annotated[Path, typer.Option(description="The old vault's connection file.")],
     retired: Annotated[
-        bool, typer.Option("--retired", help="Tell clients that the old vault is switched off.")
+        bool,
+        typer.Option("--retired", description="Tell clients that the old vault is switched off."),
     ] = False,
     output: Output = Format.TABLE,
 ) -> None:

@@ -13,18 +13,18 @@ from quorumvault_cli.output import print_message
 
 
 def app_file(
-    file: Annotated[Path, typer.Argument(help="The file to write; it must not exist.")],
+    file: Annotated[Path, typer.Argument(description="The file to write; it must not exist.")],
     connection: AdminConnection,
     *,
     url: Annotated[
         list[str] | None,
-        typer.Option(help="The URL at which apps reach a node. Give five, in seat order."),
+        typer.Option(description="The URL at which apps reach a node. Give five, in seat order."),
     ] = None,
     allow_missing_pins: Annotated[
         bool,
         typer.Option(
             "--allow-missing-pins",
-            help="Write the file even without the vault's public key or signing keys.",
+            description="Write the file even without the vault's public key or signing keys.",
         ),
     ] = False,
 ) -> None:
@@ -44,7 +44,10 @@ def app_file(
 
 
 def write_for_clients(file: Path, data: bytes) -> None:
-    """Create a file that everyone may read. An existing one could be the operator's only copy."""
+    """Create a file that everyone may read.
+
+    An existing file is never overwritten, because it could be the operator's only copy.
+    """
     from quorumvault_engines.durable_file import write_new
 
     try:

@@ -1,4 +1,4 @@
-"""``quorumvault cluster guesses``: the addresses that send the most guesses."""
+"""``quorumvault cluster guesses``: the addresses with the most guesses and refusals."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from quorumvault_cli.output import print_json, print_message, table
 
 
 def guesses(connection: AdminConnection, output: Output = Format.TABLE) -> None:
-    """Show the addresses that sent the most wrong guesses in the last hour.
+    """Show the addresses that sent the most wrong guesses and refused requests in the last hour.
 
     A proof follows each right guess. An address may be that of a proxy or a mobile network, which
     many users share. The exit code is 4 if some nodes do not answer.
@@ -21,12 +21,14 @@ def guesses(connection: AdminConnection, output: Output = Format.TABLE) -> None:
     from quorumvault_admin.guesses import busiest_sources
 
     client = AdminClient.from_connection(connection)
-    sources, failures = busiest_sources(client)
+    found, failures = busiest_sources(client)
     for failure in failures:
         print_message(str(failure))
     if output is Format.JSON:
-        print_json({"sources": msgspec.to_builtins(sources)}, indent=2)
+        print_json(msgspec.to_builtins(found), indent=2)
     else:
-        rows = [(each.tenant, each.address, each.guesses, each.proofs) for each in sources]
+        rows = [(each.tenant, each.address, each.guesses, each.proofs) for each in found.sources]
         typer.echo("\n".join(table(("tenant", "address", "guesses", "proofs"), rows)))
+        if refused := [(each.address, each.code, each.requests) for each in found.refused]:
+            typer.echo("\n".join(["", *table(("address", "refused with", "requests"), refused)]))
     raise typer.Exit(exit_code_of_nodes(failures, len(client.nodes)))

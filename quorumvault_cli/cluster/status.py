@@ -41,7 +41,7 @@ class Snapshot:
     overview: Overview
     rows: list[Row]
     unreached: str = ""
-    """The client ports that this machine could not check."""
+    """A note about the nodes whose client ports did not answer this machine, or ""."""
 
     @property
     def exit_code(self) -> Exit:
@@ -50,7 +50,7 @@ class Snapshot:
 
     @property
     def summary(self) -> tuple[str, ...]:
-        """Printed by --watch when it changes."""
+        """The headline and its reasons. --watch prints a new line whenever they change."""
         found = self.overview
         return (found.headline, *found.reasons)
 
@@ -70,13 +70,13 @@ def status(
     watch: Annotated[
         bool,
         typer.Option(
-            "--watch", help="Repeat until Ctrl-C. Without a terminal, print only changes."
+            "--watch", description="Repeat until Ctrl-C. Without a terminal, print only changes."
         ),
     ] = False,
     every: Annotated[
-        float, typer.Option(min=0.5, max=3600, help="Seconds between updates, with --watch.")
+        float, typer.Option(ge=0.5, le=3600, description="Seconds between updates, with --watch.")
     ] = 2.0,
-    shards: Annotated[bool, typer.Option("--shards", help="Also show each shard.")] = False,
+    shards: Annotated[bool, typer.Option("--shards", description="Also show each shard.")] = False,
     output: Output = Format.TABLE,
 ) -> None:
     """Show the health of the vault and of each node, and how many more nodes may fail.
@@ -100,7 +100,10 @@ def status(
 
 
 def _snapshots(client: AdminClient) -> Iterator[Snapshot]:
-    """Ask the nodes anew for each item. Only some items wait for the client ports."""
+    """Yield a fresh status of the cluster each time that the caller asks for one.
+
+    The client ports are tried only every `client_ports.REPEAT_S` seconds, because that can be slow.
+    """
     import datetime as dt
     from concurrent.futures import ThreadPoolExecutor
 
@@ -173,7 +176,7 @@ def _watch(client: AdminClient, every: float, output: Format, *, shards: bool) -
 
 
 def _redraw(client: AdminClient, every: float, *, shards: bool) -> Iterator[Snapshot]:
-    """On a terminal: replace the last status by the new one."""
+    """Yield the cluster's status every `every` seconds, and redraw it on the terminal."""
     from rich.console import Group
     from rich.live import Live
     from rich.text import Text
@@ -188,7 +191,7 @@ def _redraw(client: AdminClient, every: float, *, shards: bool) -> Iterator[Snap
 
 
 def _changes(client: AdminClient, every: float, output: Format) -> Iterator[Snapshot]:
-    """Without a terminal: print a line when the summary changes."""
+    """Yield the cluster's status every `every` seconds, and print it if its summary has changed."""
     printed: tuple[object, ...] = ()
     for seen in _snapshots(client):
         yield seen

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import asdict
 
+from cluster.levels import UNDO_LEVEL
 from node.monitoring.untrusted import cut
 from node.monitoring.verdict import NodeLine, Silent
 from quorumvault_cli import output, pasting
@@ -25,10 +26,11 @@ if TYPE_CHECKING:
     from node.monitoring.verdict import Overview, ShardLine
 
 ESSENTIAL: Final = 8
-"""Up to this rank, columns are moved closer together before one is dropped."""
+"""Columns up to this rank are essential. Before one of them is dropped, the gaps between the
+columns are narrowed."""
 MAX_DC: Final = 12
 MAX_VERSION: Final = 40
-"""Characters of a version that are shown."""
+"""At most this many characters of a version are shown."""
 
 
 @dataclass(frozen=True)
@@ -51,7 +53,7 @@ class Row(NodeLine):
     uptime_s: float | None = None
     level: int | None = None
     levels: list[int] = field(default_factory=list)
-    """The levels that the node's program knows."""
+    """The vault levels (versions of the stored formats) that the node's release supports."""
     restore_epoch: int | None = None
     admission: dict[str, object] | None = None
 
@@ -158,7 +160,10 @@ def wrapped(text: str, width: int) -> list[str]:
 
 
 def service_lines(overview: Overview) -> list[str]:
-    """The warnings that are not among the reasons, and what the vault holds."""
+    """Return the lines on the number of keys, the capacity and the newest backup.
+
+    They are preceded by the warnings that are not shown elsewhere.
+    """
     keys, full = overview.keys, overview.capacity
     backup = f"backup: {overview.backup.text}"
     shown = {backup, *overview.reasons}
@@ -197,9 +202,8 @@ def level_line(rows: Sequence[Row]) -> str:
         return f"level: {level}"
     if waiting := [str(row.node) for row in rows if highest not in row.levels]:
         return f"level: {level}; level {highest} waits for node {', '.join(waiting)}"
-    return pasting.completed(
-        f"level: {level}; 'quorumvault cluster finalize' raises it to {highest}"
-    )
+    final = " (deletions are final)" if level < UNDO_LEVEL <= highest else ""
+    return f"level: {level}{final}; 'quorumvault cluster finalize' raises it to {highest}"
 
 
 def build_lines(rows: Sequence[Row]) -> list[str]:
@@ -213,7 +217,7 @@ def build_lines(rows: Sequence[Row]) -> list[str]:
 
 
 def restore_lines(rows: Sequence[Row]) -> list[str]:
-    """The restore with which the vault began, if any, and nodes that are from before it."""
+    """Return a line that names the vault's last restore, if any, and nodes with older data."""
     epoch = max((row.restore_epoch or 0 for row in rows), default=0)
     if old := [str(row.node) for row in rows if row.restore_epoch not in (None, epoch)]:
         return [f"restore: {epoch}; node {', '.join(old)} still has data from before this restore"]

@@ -16,13 +16,14 @@ import signal
 import sys
 import tempfile
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from quorumvault_cli.exits import Exit, Failure, failing, require_linux
-from quorumvault_cli.options import checked_grace
+from quorumvault_cli.options import UndoPeriod, checked_grace
 from quorumvault_cli.output import print_message
 from quorumvault_engines.inputs import InputError
 
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from chaos.process.driver import ProcessDriver
     from quorumvault_cli.demo.folder import Wishes
     from quorumvault_cli.demo.page_server import PageServer
+    from quorumvault_cli.demo.tenant import TenantOptions
 
 DEFAULT_PORT: Final = 8610
 
@@ -51,77 +53,95 @@ def demo(
     *,
     command: Annotated[
         str | None,
-        typer.Option("--exec", help="Run this shell command, then exit with its code."),
+        typer.Option("--exec", description="Run this shell command, then exit with its code."),
     ] = None,
     wan: Annotated[
         WanProfile | None,
         typer.Option(
-            help="Simulate round trips of 1 ms (lan), 10-40 ms (europe) or 100-300 ms (world).",
+            description="Simulate round trips of 1 ms (lan), 10-40 ms (europe) or 100-300 "
+            "ms (world).",
             show_default="the last value, or europe",
         ),
     ] = None,
     connection_file: Annotated[
-        Path | None, typer.Option(help="Also write the connection file here.")
+        Path | None, typer.Option(description="Also write the connection file here.")
     ] = None,
     root: Annotated[
         Path | None,
-        typer.Option(help="Keep the vault in this folder, so that a later run can reuse it."),
+        typer.Option(
+            description="Keep the vault in this folder, so that a later run can reuse it."
+        ),
     ] = None,
     name: Annotated[
         str | None,
-        typer.Option(help="The vault's name, and the audience of its tokens.", show_default="demo"),
+        typer.Option(
+            description="The vault's name, and the audience of its tokens.", show_default="demo"
+        ),
     ] = None,
     shards: Annotated[
-        int | None, typer.Option(min=1, max=256, help="The number of shards.", show_default="16")
+        int | None,
+        typer.Option(ge=1, le=256, description="The number of shards.", show_default="16"),
     ] = None,
     workers: Annotated[
         str | None,
         typer.Option(
-            help="Processes per node: one number, or five such as 1,2,3,1,2.",
+            description="Processes per node: one number, or five such as 1,2,3,1,2.",
             show_default="the last value, or 1",
         ),
     ] = None,
     grace: Annotated[
         int | None,
         typer.Option(
-            min=1,
-            max=86_400,
+            ge=1,
+            le=86_400,
             callback=checked_grace,
-            help="The grace period in seconds.",
+            description="The grace period in seconds.",
             show_default="60",
         ),
     ] = None,
+    undo_period: UndoPeriod = None,
     limit: Annotated[
         int | None,
-        typer.Option(min=1, max=100, help="The guesses of each account.", show_default="10"),
+        typer.Option(ge=1, le=100, description="The guesses of each account.", show_default="10"),
+    ] = None,
+    sign_in_limits: Annotated[
+        bool,
+        typer.Option(
+            "--sign-in-limits", description="Give the tenant the sign-in limits of a real vault."
+        ),
+    ] = False,
+    webhook: Annotated[
+        str | None,
+        typer.Option(metavar="URL", description="Send the tenant's events to this URL."),
     ] = None,
     faults: Annotated[
         str,
         typer.Option(
-            help="Prepare the nodes for these faults of 'chaos inject', such as"
+            description="Prepare the nodes for these faults of 'chaos inject', such as"
             " power-cut,disk-slow or all. Most faults need no preparation.",
             show_default=False,
         ),
     ] = "",
     witness: Annotated[
-        bool, typer.Option("--witness", help="Log every share that a node gives, for tests.")
+        bool, typer.Option("--witness", description="Log every share that a node gives, for tests.")
     ] = False,
     stay: Annotated[
-        bool, typer.Option("--stay", help="Keep the nodes running even without a terminal.")
+        bool, typer.Option("--stay", description="Keep the nodes running even without a terminal.")
     ] = False,
     origin: Annotated[
         list[str] | None,
         typer.Option(
-            help="Let the page at this origin on localhost call the vault, and give it test tokens."
-            " You may repeat the option."
+            description="Let the page at this origin on localhost call the vault, and give "
+            "it test tokens. You may repeat the option."
         ),
     ] = None,
     port: Annotated[
         int | None,
         typer.Option(
-            min=0,
-            max=65_535,
-            help="The port at which that page gets tokens and the connection file; 0 takes any.",
+            ge=0,
+            le=65_535,
+            description="The port at which that page gets tokens and the connection file; 0 "
+            "takes any.",
             show_default=str(DEFAULT_PORT),
         ),
     ] = None,
@@ -129,8 +149,9 @@ def demo(
     """Start a vault of five nodes on this machine, and show it at work.
 
     On a terminal or with --origin, the nodes keep running until Ctrl-C. With --origin, the command
-    of --exec finds the address for the page in $QUORUMVAULT_DEMO_URL. The exit code is 8 if the
-    --root folder contains other files, if the vault there or its ports are in use, or if an option
+    of --exec finds the address for the page in $QUORUMVAULT_DEMO_URL. With --webhook, it gets
+    $QUORUMVAULT_WEBHOOK_SECRET and $QUORUMVAULT_EVENTS_TOKEN. The exit code is 8 if the --root
+    folder contains other files, if the vault there or its ports are in use, or if an option
     conflicts with that vault's settings.
     """
     require_linux()
@@ -138,6 +159,7 @@ def demo(
     from quorumvault_admin.directory import exclusive
     from quorumvault_cli.demo.faults import chosen, refusals
     from quorumvault_cli.demo.folder import Wishes
+    from quorumvault_cli.demo.tenant import TenantOptions
 
     place = root or Path(tempfile.gettempdir())
     chosen(faults, refusals(wan or WanProfile.EUROPE, place, is_kept=root is not None))
@@ -154,6 +176,7 @@ def demo(
             f"--connection-file {connection_file}: its folder does not exist; create it first",
             Exit.USAGE,
         )
+    tenant = TenantOptions(sign_in_limits, webhook)
     page_server = _page_server(origin, port)
     folder = root or Path(tempfile.mkdtemp(prefix="quorumvault-demo-"))
     folder.mkdir(parents=True, exist_ok=True)
@@ -162,7 +185,8 @@ def demo(
             code = asyncio.run(
                 _demo(
                     folder.resolve(),
-                    Wishes(wan, shards, grace, witness, workers, name, limit, faults),
+                    Wishes(wan, shards, grace, witness, workers, name, limit, faults, undo_period),
+                    tenant,
                     command=command,
                     connection_file=connection_file,
                     is_kept=root is not None,
@@ -195,6 +219,7 @@ def _page_server(given: list[str] | None, port: int | None) -> PageServer | None
 async def _demo(
     root: Path,
     wishes: Wishes,
+    tenant: TenantOptions,
     *,
     command: str | None,
     connection_file: Path | None,
@@ -205,7 +230,6 @@ async def _demo(
     from chaos.commands import Commands
     from chaos.control import Control
     from chaos.driver import DriverError
-    from chaos.local import pages
     from chaos.local.cluster import ClusterError
     from quorumvault_cli.demo import faults, folder, story
 
@@ -225,9 +249,11 @@ async def _demo(
             await cluster.stop()
             raise
         closing.push_async_callback(driver.stop)
-        control = closing.enter_context(contextlib.closing(Control(Commands(driver))))
+        commands = Commands(driver, has_sign_in_limits=tenant.sign_in_limits)
+        control = closing.enter_context(contextlib.closing(Control(commands)))
+        cluster.amend_configs = partial(_amend_configs, cluster, tenant, page_server)
         with failing({InputError: Exit.CONFLICT}):
-            pages.allow_origins(cluster, page_server.origins if page_server else ())
+            cluster.amend_configs()
         print_message("  starting five nodes")
         cluster.control = control.name
         await driver.start_nodes()
@@ -236,13 +262,16 @@ async def _demo(
         cluster.write_connection()
         if command is not None:
             async with _in_service(driver, control, page_server):
-                return await _exec(command, cluster, connection_file, page_server)
+                return await _exec(
+                    command, cluster, connection_file, page_server, **tenant.environment(root)
+                )
         if not continues:  # the story uses up Alice's guesses
             await story.tell(cluster)
         finished = True
         if stay or sys.stdout.isatty():
             async with _in_service(driver, control, page_server):
                 story.say_where(cluster, connection_file or cluster.connection_file)
+                tenant.say_where(root)
                 if page_server is not None:
                     page_server.say_where()
                 await asyncio.Event().wait()
@@ -261,6 +290,15 @@ async def _demo(
     return 0
 
 
+def _amend_configs(
+    cluster: ProcessCluster, tenant: TenantOptions, page_server: PageServer | None
+) -> None:
+    from chaos.local import pages
+
+    tenant.configure(cluster)
+    pages.allow_origins(cluster, page_server.origins if page_server else ())
+
+
 @contextlib.asynccontextmanager
 async def _in_service(
     driver: ProcessDriver, control: Control, page_server: PageServer | None
@@ -275,13 +313,22 @@ async def _in_service(
 
 
 def stop_signals() -> tuple[signal.Signals, ...]:
-    """SIGTERM, and the SIGHUP of a closed terminal unless `nohup` has switched that off."""
+    """Return the signals, other than Ctrl-C, that stop the demo.
+
+    They are SIGTERM, and the SIGHUP of a closed terminal unless SIGHUP is ignored, as under
+    `nohup`.
+    """
     is_ignored = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     return (signal.SIGTERM,) if is_ignored else (signal.SIGTERM, signal.SIGHUP)
 
 
 def signals_cancel() -> list[int]:
-    """Let these signals and Ctrl-C cancel this task; returns the list of signals received."""
+    """Install handlers that cancel the current task on SIGINT, SIGTERM or SIGHUP.
+
+    An ignored SIGHUP stays ignored. Return a list to which the number of each signal is appended
+    when it arrives. Only the first signal cancels the task, so that a second one cannot interrupt
+    the cleanup.
+    """
     main = asyncio.current_task()
     if main is None:
         raise RuntimeError("only a task can be cancelled")
@@ -302,9 +349,10 @@ async def _exec(
     cluster: ProcessCluster,
     connection_file: Path | None,
     page_server: PageServer | None,
+    **variables: str,
 ) -> int:
     path = (connection_file or cluster.connection_file).resolve()
-    environment = {**os.environ, "QUORUMVAULT_CONNECTION": str(path)}
+    environment = {**os.environ, **variables, "QUORUMVAULT_CONNECTION": str(path)}
     if page_server is not None:
         environment["QUORUMVAULT_DEMO_URL"] = page_server.url
     process = await asyncio.create_subprocess_shell(command, env=environment)

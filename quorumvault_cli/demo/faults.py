@@ -1,4 +1,4 @@
-"""Which faults the nodes of a demo can take, and for which of them they are prepared."""
+"""Decides which faults can be injected into a demo, and prepares its nodes for them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ KEPT: Final = "it changes the files of a vault that --root keeps; use a demo wit
 
 
 def refusals(wan: str, folder: Path, *, is_kept: bool) -> dict[str, str]:
-    """Return why each fault that a demo in this folder cannot take is refused."""
+    """Return the faults that a demo in this folder does not support, each with the reason."""
     kept = {Need.DISPOSABLE_FILES: KEPT} if is_kept else {}
     return unsupported(kept | unmet_needs(wan, folder))
 
@@ -44,7 +44,10 @@ def chosen(text: str, refused: Mapping[str, str]) -> frozenset[str]:
 
 
 def driver_for(cluster: ProcessCluster, text: str, *, is_kept: bool) -> ProcessDriver:
-    """Return a driver that has taken over this vault, and will start and stop its nodes."""
+    """Return the driver that starts and stops the demo's nodes, and injects faults into them.
+
+    `text` is the value of --faults.
+    """
     refused = refusals(cluster.profile, cluster.root, is_kept=is_kept)
     driver = ProcessDriver(
         cluster.root,

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final
 from chaos.local import reopening
 from chaos.local.cluster import ProcessCluster
 from chaos.local.workers import parse_workers
+from cluster.levels import UNDO_LEVEL
+from cluster.limits import UNDO_S
 from cluster.membership.cluster_file import ClusterFileError, load
 from quorumvault_admin import connection_file
 from quorumvault_admin.certs import key_pair
@@ -26,12 +28,13 @@ if TYPE_CHECKING:
 GRACE_S: Final = 60
 """Short enough to watch an account being locked."""
 UNFINISHED: Final = "demo.unfinished"
-"""Exists until the vault is complete. No node has run before that, so its files may be deleted."""
+"""The marker file that exists while a vault is being created. No node has run at that point, so the
+folder's files may safely be deleted."""
 
 
 @dataclass(frozen=True)
 class Wishes:
-    """The options that describe the vault; None where the user gave none."""
+    """The options that the user gave for the demo's vault. A field is None if it was not given."""
 
     wan: str | None
     shards: int | None
@@ -41,9 +44,10 @@ class Wishes:
     name: str | None = None
     limit: int | None = None
     faults: str = ""
+    undo_period: int | None = None
 
     def worker_counts(self, shards: int) -> tuple[int, ...]:
-        """The number for each seat, if the user gave any; raises InputError."""
+        """Return each seat's number of workers, or () if the user gave none; raises InputError."""
         return () if self.workers is None else parse_workers(self.workers, shards)
 
 
@@ -60,7 +64,7 @@ def has_vault(root: Path) -> bool:
 
 
 async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessCluster:
-    """Create a vault, in place of one whose creation was interrupted."""
+    """Create a vault, replacing any vault in this folder whose creation was interrupted."""
     shards = wishes.shards or DEFAULT_SHARDS
     workers = wishes.worker_counts(shards)
     _begin(root)
@@ -72,6 +76,7 @@ async def create(root: Path, wishes: Wishes, *, keep_words: bool) -> ProcessClus
         workers=workers,
         limit=wishes.limit or DEFAULT_LIMIT,
         grace_s=wishes.grace or GRACE_S,
+        undo_s=wishes.undo_period or UNDO_S,
         witness=wishes.witness,
         say=_say,
     )
@@ -99,6 +104,7 @@ async def reopen(root: Path, wishes: Wishes) -> ProcessCluster:
         ("--shards", wishes.shards, file.shards),
         ("--limit", wishes.limit, file.limit),
         ("--grace", wishes.grace, file.grace_s),
+        ("--undo-period", wishes.undo_period, file.undo_s),
     )
     for option, wish, value in fixed:
         if wish not in {None, value}:
@@ -113,6 +119,11 @@ async def reopen(root: Path, wishes: Wishes) -> ProcessCluster:
             root, file, wan=wishes.wan, witness=wishes.witness, say=_say
         )
     _say(f"continuing with the vault in {root}")
+    if file.level < UNDO_LEVEL:
+        _say(
+            "its deletions are final until you run 'quorumvault cluster finalize --cluster"
+            f" {root / 'cluster'}' and restart the demo"
+        )
     try:
         for node in cluster.nodes.values() if workers else ():
             node.set_workers(workers[node.entry.seat - 1])

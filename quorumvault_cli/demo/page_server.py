@@ -7,6 +7,7 @@ answers only requests that have its own Host and one of the given origins.
 from __future__ import annotations
 
 import contextlib
+import re
 from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
@@ -30,10 +31,13 @@ MAX_REPORTS: Final = 20
 
 
 class PageServer:
-    """Takes its port at once, so that a port in use is reported before any node starts."""
+    """The HTTP server that gives a developer's page the connection file and test tokens.
+
+    It binds its port when it is created, so that a port in use is reported before any node starts.
+    """
 
     def __init__(self, origins: Sequence[str], port: int) -> None:
-        """Raises InputError if the port cannot be used."""
+        """Bind the port; raises InputError if it cannot be used."""
         self.origins = origins
         self._listener = pages.listen(port)
         self.url = pages.origin_of(self._listener)
@@ -50,7 +54,7 @@ class PageServer:
         self._listener.close()
 
     def say_where(self) -> None:
-        """Print what a page needs."""
+        """Print the URLs at which a page can fetch the connection file and tokens."""
         echo()
         echo(f"A page at {' or '.join(self.origins)} can now fetch:")
         echo(f"   the connection file      {self.url}/connection.json")
@@ -60,13 +64,13 @@ class PageServer:
 
     @contextlib.asynccontextmanager
     async def serving(self, cluster: ProcessCluster) -> AsyncIterator[None]:
-        """Serve pages for this cluster until the block ends."""
+        """Serve pages for this cluster until the `with` block ends."""
         sign = load(cluster.connection_file).token
         async with pages.page_connection(cluster) as connection, self.answering(connection, sign):
             yield
 
     def answering(
-        self, connection: dict[str, Any], sign: Callable[[str], str]
+        self, connection: dict[str, Any], sign: Callable[..., str]
     ) -> contextlib.AbstractAsyncContextManager[None]:
         """Answer with this connection file, and with the tokens that `sign` makes."""
 
@@ -80,7 +84,10 @@ class PageServer:
                     text=f"Name an account of 1 to {MAX_SUB_BYTES} bytes, as in"
                     " /token?account=ivan.\n"
                 )
-            return web.Response(text=sign(account))
+            given = request.query.get("auth_time")
+            if given is not None and not re.fullmatch(r"[0-9]{1,10}", given):
+                raise web.HTTPBadRequest(text="Give auth_time in whole seconds since 1970.\n")
+            return web.Response(text=sign(account, auth_time=None if given is None else int(given)))
 
         @web.middleware
         async def only_given_pages(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -104,7 +111,7 @@ class PageServer:
             response.headers["Access-Control-Allow-Origin"] = origin
 
     def _report(self, request: web.Request, refusal: web.HTTPClientError) -> None:
-        """Print the cause, which a browser hides from a page of another origin."""
+        """Print why a request was refused, because the browser hides that from the calling page."""
         origin = request.headers.get("Origin")
         if origin is None or len(self._reported) >= MAX_REPORTS:
             return

@@ -36,14 +36,12 @@ def _name(node: ProcessNode) -> str:
 
 @asynccontextmanager
 async def _phone(cluster: ProcessCluster, *nodes: int) -> AsyncIterator[AsyncVault]:
-    """A phone without a state file that uses these nodes."""
+    """Yield a client that acts as a new phone: it has no state file, and uses only `nodes`."""
     connection = load(cluster.connection_file)
     wanted = {str(node) for node in nodes}
     endpoints: list[Endpoint] = [e for e in connection.endpoints if str(e.node) in wanted]
     async with AsyncVault(
-        **connection.arguments | {"endpoints": endpoints},
-        token=lambda: connection.token(ACCOUNT),
-        state_file=None,
+        **connection.client(ACCOUNT) | {"endpoints": endpoints}, state_file=None
     ) as vault:
         yield vault
 
@@ -54,7 +52,7 @@ def _expect(condition: bool, what: str) -> None:  # noqa: FBT001 - reads as an a
 
 
 async def tell(cluster: ProcessCluster) -> None:
-    """Run all steps."""
+    """Run the demonstration: register a key, recover it, lose two data centers, and guess wrong."""
     try:
         key = await _register(cluster)
         await _restore(cluster, key)

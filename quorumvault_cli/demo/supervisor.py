@@ -1,7 +1,8 @@
-"""Looks after the nodes of a running demo, and keeps the process ids in its connection file true.
+"""Watches the nodes of a running demo, and updates the process ids in its connection file.
 
-It starts a node again when that exits because its files are back, as systemd would. A node that
-ends for any other reason stays down: people kill the demo's nodes to see what happens.
+A node exits on purpose when its missing files have been put back, and is then restarted, as systemd
+would do. A node that ends for any other reason stays down, because people kill the demo's nodes to
+see what happens.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ POLL_S: Final = 0.25
 
 @asynccontextmanager
 async def supervising(driver: ProcessDriver) -> AsyncIterator[None]:
-    """Supervise the nodes until the block ends."""
+    """Supervise the nodes until the `with` block ends."""
     task = asyncio.create_task(_supervise(driver))
     try:
         yield

@@ -32,13 +32,18 @@ app = typer.Typer(no_args_is_help=True)
 
 Address = Annotated[
     str | None,
-    typer.Option(help="The new node's host:port for this listener.", show_default="unchanged"),
+    typer.Option(
+        description="The new node's host:port for this listener.", show_default="unchanged"
+    ),
 ]
-NewAddress = Annotated[str | None, typer.Option(help="The new host:port of this listener.")]
+NewAddress = Annotated[str | None, typer.Option(description="The new host:port of this listener.")]
 
 
 def _addresses(**options: str | None) -> dict[str, str]:
-    """Parse those of --peer, --client, --admin and --ops that were given."""
+    """Parse the options --peer, --client, --admin and --ops into "host:port" by listener.
+
+    Options that were not given are left out.
+    """
     return {
         name: join_address(*parse_address(value, f"--{name} {value!r}", keep_dot=True))
         for name, value in options.items()
@@ -48,11 +53,13 @@ def _addresses(**options: str | None) -> dict[str, str]:
 
 @app.command("replace")
 def replace(
-    old: Annotated[int, typer.Argument(help="The id of the lost node.")],
+    old: Annotated[int, typer.Argument(description="The id of the lost node.")],
     directory: ClusterDirectory,
     new_id: Annotated[
         int | None,
-        typer.Option("--id", min=1, help="The new node's id.", show_default="the next free id"),
+        typer.Option(
+            "--id", ge=1, description="The new node's id.", show_default="the next free id"
+        ),
     ] = None,
     peer: Address = None,
     client: Address = None,
@@ -61,21 +68,21 @@ def replace(
     authority_key: AuthorityKey = None,
     trust_clock: TrustClock = False,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show the quorum at each step.")
+        bool, typer.Option("--dry-run", description="Only show the quorum at each step.")
     ] = False,
     wait: Annotated[
         bool | None,
         typer.Option(
             "--wait/--no-wait",
-            help="Show the progress until the replacement is complete.",
+            description="Show the progress until the replacement is complete.",
             show_default="wait on a terminal",
         ),
     ] = None,
     timeout: Annotated[
         float | None,
         typer.Option(
-            min=1,
-            help="Seconds to wait. By default, give up after an hour without progress.",
+            ge=1,
+            description="Seconds to wait. By default, give up after an hour without progress.",
         ),
     ] = None,
     yes: Yes = False,
@@ -144,7 +151,7 @@ def update(
     node: NodeId,
     directory: ClusterDirectory,
     host: Annotated[
-        str | None, typer.Option(help="The new host of all four listeners; the ports stay.")
+        str | None, typer.Option(description="The new host of all four listeners; the ports stay.")
     ] = None,
     peer: NewAddress = None,
     client: NewAddress = None,
@@ -152,12 +159,16 @@ def update(
     ops: NewAddress = None,
     authority_key: AuthorityKey = None,
     trust_clock: TrustClock = False,
-    certificate: Annotated[bool, typer.Option(help="Issue a certificate for the new host.")] = True,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check the change.")] = False,
+    certificate: Annotated[
+        bool, typer.Option(description="Issue a certificate for the new host.")
+    ] = True,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", description="Only check the change.")
+    ] = False,
     force: Annotated[
         bool,
         typer.Option(
-            "--force", help="Go on even if a name does not resolve or too few nodes answer."
+            "--force", description="Go on even if a name does not resolve or too few nodes answer."
         ),
     ] = False,
     output: Output = Format.TABLE,
@@ -217,7 +228,8 @@ UNSUPPORTED: Final = {
         "entries and a complete ledger; 'member replace OLD --wait' shows the progress"
     ),
 }
-"""Commands that operators know from other systems. Here the leaders take these steps (ADR 10)."""
+"""Commands that operators know from other systems, each with the reason why it does not exist here.
+The shards' leaders take these steps by themselves (ADR 10)."""
 
 
 def _unsupported(reason: str) -> Callable[[], None]:

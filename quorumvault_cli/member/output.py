@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def check_distributed(failed: list[int]) -> None:
-    """End with exit code 4 if these nodes lack the cluster file."""
+    """End the command with exit code 4 if any nodes have `failed` to receive the cluster file."""
     if failed:
         raise Failure(
             f"node {', '.join(map(str, failed))} did not receive the cluster file: when it is "

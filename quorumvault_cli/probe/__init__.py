@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 ProbeKey = Annotated[
     Path | None,
     typer.Option(
-        help=f"Sign tokens as the tenant '{ISSUER}' with this Ed25519 private key.",
+        description=f"Sign tokens as the tenant '{ISSUER}' with this Ed25519 private key.",
         show_default="the tenant of the connection file",
         dir_okay=False,
     ),
@@ -32,38 +32,42 @@ ProbeKey = Annotated[
 def probe(
     connection: TenantConnection,
     forever: Annotated[
-        bool, typer.Option("--forever", help="Repeat until Ctrl-C; then print a summary.")
+        bool, typer.Option("--forever", description="Repeat until Ctrl-C; then print a summary.")
     ] = False,
     every: Annotated[
         float,
-        typer.Option(min=1, max=86_400, help="Seconds between rounds, with --forever or --listen."),
+        typer.Option(
+            ge=1, le=86_400, description="Seconds between rounds, with --forever or --listen."
+        ),
     ] = 10.0,
     account: Annotated[
         str | None,
         typer.Option(
-            help="The account to use; its name must begin with 'probe-'.",
+            description="The account to use; its name must begin with 'probe-'.",
             show_default="probe- and a random number",
         ),
     ] = None,
     timeout: Annotated[
-        float, typer.Option(min=1, max=120, help="Seconds allowed per step.")
+        float, typer.Option(ge=1, le=120, description="Seconds allowed per step.")
     ] = 10.0,
     node: Annotated[
-        int | None, typer.Option(min=1, help="Probe only the node with this id.")
+        int | None, typer.Option(ge=1, description="Probe only the node with this id.")
     ] = None,
     key: ProbeKey = None,
     listen: Annotated[
         str | None,
         typer.Option(
-            metavar="HOST:PORT", help="Run until stopped, and serve /metrics at this address."
+            metavar="HOST:PORT",
+            description="Run until stopped, and serve /metrics at this address.",
         ),
     ] = None,
     token_command: Annotated[
         list[str] | None,
         typer.Option(
             metavar="TENANT=COMMAND",
-            help="With --listen, try this tenant's sign-in once a minute. The shell command prints "
-            "the token of a test account that has a key. Repeat the option for each tenant.",
+            description="With --listen, try this tenant's sign-in once a minute. "
+            "The shell command prints the token of a test account that has a key. "
+            "Repeat the option for each tenant.",
         ),
     ] = None,
     output: OutputLines = Format.TABLE,

@@ -87,13 +87,13 @@ def verdict(codes: Sequence[Exit]) -> Exit:
 
 
 class ChangePrinter:
-    """Prints a line for a round of the exporter, if its outcome differs from the last one."""
+    """Prints a line for each round of the probe whose outcome differs from the previous round's."""
 
     def __init__(self) -> None:
         self._printed: object = None
 
     def __call__(self, results: Sequence[ProbeResult] | VaultError) -> None:
-        """Take the results of a round, or the error that prevented it."""
+        """Print a round's results, or the error that prevented the round, if the outcome is new."""
         outcome: object
         if isinstance(results, VaultError):
             outcome = line = f"no round: {results}"
@@ -168,7 +168,10 @@ def row(result: ProbeResult) -> str:
 
 
 def address_lines(results: Sequence[ProbeResult]) -> list[str]:
-    """A line for each address that fails beside a working one, or was not checked."""
+    """Return a line for each IP address that failed while another address of its node works.
+
+    Each address that could not be checked gets a line too.
+    """
     return [
         f"node {each.node} ({each.dc}) at {address}"
         for each in results
@@ -231,7 +234,7 @@ def _quantiles(totals: ProbeTotals, step: ProbeStep) -> dict[str, float | None]:
 
 
 def summary(totals: ProbeTotals) -> str:
-    """The percentiles of every step."""
+    """Return a table with the count, the failures and the time percentiles of each probe step."""
     rows = [
         (
             step.value,

@@ -13,17 +13,24 @@ from typing import Annotated
 import typer
 
 from quorumvault_cli import collector
-from quorumvault_cli.options import PasswordFile, RecordOptions, Yes, with_options
+from quorumvault_cli.options import (
+    PasswordFile,
+    RecordOptions,
+    TextFormat,
+    TextOutput,
+    VaultOptions,
+    Yes,
+    with_options,
+)
 
 app = typer.Typer(no_args_is_help=True)
 
 LastGuess = Annotated[
-    bool, typer.Option("--yes", help="Use the account's last guess without asking.")
+    bool, typer.Option("--yes", description="Use the account's last guess without asking.")
 ]
 
 AllowWeak = Annotated[
-    bool,
-    typer.Option("--allow-weak-password", help="Accept a very short or common new password."),
+    bool, typer.Option("--allow-weak-password", description="Accept a weak new password.")
 ]
 
 
@@ -35,17 +42,18 @@ def register(
     key_file: Annotated[
         Path | None,
         typer.Option(
-            help="A file with the key, in base64url or as hex:DIGITS.", show_default="a random key"
+            description="A file with the key, in base64url or as hex:DIGITS.",
+            show_default="a random key",
         ),
     ] = None,
     resume: Annotated[
-        bool, typer.Option("--resume", help="Complete an interrupted registration.")
+        bool, typer.Option("--resume", description="Complete an interrupted registration.")
     ] = False,
     abandon: Annotated[
-        bool, typer.Option("--abandon", help="Discard an interrupted registration first.")
+        bool, typer.Option("--abandon", description="Discard an interrupted registration first.")
     ] = False,
     replace: Annotated[
-        bool, typer.Option("--replace", help="Destroy the account's existing key.")
+        bool, typer.Option("--replace", description="Destroy the account's existing key.")
     ] = False,
     allow_weak: AllowWeak = False,
 ) -> None:
@@ -85,7 +93,7 @@ def change_password(
     options: RecordOptions,
     password_file: PasswordFile = None,
     new_password_file: Annotated[
-        str | None, typer.Option(help="Read the new password from a file; - is stdin.")
+        str | None, typer.Option(description="Read the new password from a file; - is stdin.")
     ] = None,
     yes: LastGuess = False,
     allow_weak: AllowWeak = False,
@@ -112,10 +120,20 @@ def status(options: RecordOptions) -> None:
 
 @app.command()
 @with_options
-def delete(options: RecordOptions, yes: Yes = False) -> None:
-    """Delete the account's key permanently, and say whether there was one.
+def delete(
+    options: RecordOptions,
+    yes: Yes = False,
+    final: Annotated[
+        bool,
+        typer.Option(
+            "--final", description="Erase the key at once, even if it is deleted already."
+        ),
+    ] = False,
+) -> None:
+    """Delete the account's key, and say whether there was one.
 
-    The exit code is 0 in both cases. In JSON, the answer is `had_key`.
+    The tenant can undo the deletion for a week, unless it is final. The exit code is 0 even if
+    there was no key. In JSON, `had_key` says whether there was one.
     """
     if not yes and not sys.stdin.isatty():
         raise typer.BadParameter("without a terminal, deleting needs --yes")
@@ -123,4 +141,39 @@ def delete(options: RecordOptions, yes: Yes = False) -> None:
     with collector.importing():
         from quorumvault_cli.record import work
 
-    work.delete(options, yes=yes)
+    work.delete(options, yes=yes, final=final)
+
+
+@app.command()
+@with_options
+def undo(
+    options: VaultOptions,
+    accounts: Annotated[
+        str | None,
+        typer.Option(metavar="FILE", description="A file with one account per line; - is stdin."),
+    ] = None,
+    since: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            description="Leave keys hidden that were deleted before this time, which needs a zone.",
+        ),
+    ] = None,
+    output: TextOutput = TextFormat.TEXT,
+) -> None:
+    """Bring deleted keys back. Only the tenant's backend may do this.
+
+    It prints one line for each account, and you can repeat it. The command of --token-command finds
+    the account in $QUORUMVAULT_ACCOUNT. The exit code is 9 if only some accounts could be asked,
+    else 7 if a key is gone, and else 8 if an account has a newer key.
+    """
+    if accounts is not None and since is None:
+        raise typer.BadParameter(
+            "--accounts needs --since with the time at which the accident began, so that keys stay"
+            " hidden that their owners deleted earlier"
+        )
+
+    with collector.importing():
+        from quorumvault_cli.record import undoing
+
+    undoing.undo(options, accounts, since, output)

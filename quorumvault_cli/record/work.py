@@ -1,7 +1,7 @@
-"""What the commands of `quorumvault record` do.
+"""Implements the commands of `quorumvault record`.
 
-In a module of its own because the SDK takes a third of a second to import, and help does not need
-it.
+They have their own module, because the SDK takes a third of a second to import, and printing help
+does not need it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import msgspec
 import typer
 
 from quorumvault._internal import Confirmation, password_bytes, was_used
-from quorumvault.errors import AlreadyRegistered, LastGuesses, Unfinished, VaultError
+from quorumvault.errors import AlreadyRegistered, LastGuesses, Unfinished, VaultError, WeakPassword
 from quorumvault.vault import Vault  # here, so that the SDK is imported before any secret is read
 from quorumvault_cli.exits import Exit, Failure, failing
 from quorumvault_cli.options import TextFormat
@@ -36,16 +36,18 @@ from quorumvault_cli.vault_errors import exit_code, facts
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from quorumvault_engines.inputs import InputError
 from quorumvault_engines.inputs.files import place, read_password, read_text
+from quorumvault_engines.text import timestamp
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from quorumvault import RecordStatus, Registered
     from quorumvault_cli.options import RecordOptions
     from quorumvault_cli.vault_access import VaultAccess
 
-_HAS_KEY = "the account has a key already, and registering destroys it: confirm with --replace"
+_KEEP_KEY = "To keep it, use `quorumvault record recover` or `quorumvault record change-password`"
+_HAS_KEY = f"the account has a key already. {_KEEP_KEY}. To destroy it, confirm with --replace"
 
 
 @contextlib.contextmanager
@@ -60,7 +62,10 @@ def _open_vault(options: RecordOptions, *, guess: bool = False) -> Iterator[Vaul
 
 @contextlib.contextmanager
 def _access(options: RecordOptions, *, guess: bool = False) -> Iterator[VaultAccess]:
-    """Read the options. An error of the SDK in the block ends the command with its exit code."""
+    """Yield the means to open the vault that the options name.
+
+    An error of the SDK in the `with` block ends the command with that error's exit code.
+    """
     disable_core_dumps()
     report_unused_pins(options)
     try:
@@ -74,10 +79,8 @@ def _access(options: RecordOptions, *, guess: bool = False) -> Iterator[VaultAcc
         _fail(error, options.output, guess=guess)
     except InputError as error:
         raise Failure(str(error), Exit.USAGE) from error
-    except ValueError as error:  # a weak password, or the length of a password or key
-        raise typer.BadParameter(
-            str(error).replace("allow_weak_password=True", "--allow-weak-password")
-        ) from error
+    except ValueError as error:  # the length of a password or key
+        raise typer.BadParameter(str(error)) from error
 
 
 def _fail(error: VaultError, output: TextFormat, *, guess: bool) -> NoReturn:
@@ -85,6 +88,8 @@ def _fail(error: VaultError, output: TextFormat, *, guess: bool) -> NoReturn:
         print_json(facts(error))
     if isinstance(error, AlreadyRegistered) and not guess:
         raise Failure(_HAS_KEY, Exit.CONFLICT) from error
+    if isinstance(error, WeakPassword):
+        raise Failure(f"{error}, or give --allow-weak-password", exit_code(error)) from error
     charged = f" (guess counted: {error.charged})" if guess else ""
     raise Failure(f"{error}{charged}", exit_code(error)) from error
 
@@ -110,20 +115,20 @@ def register(
         key = None if key_file is None else _backup_key(key_file)
         password = _read_password(password_file, "--password-file")
         replacing = replace or _confirm_replacement(vault, options)
-        password = password or _ask_new_password("Password")
-        say("Registering at three data centers …")
-        store = partial(
-            vault.register, password, key, replace=replacing, allow_weak_password=allow_weak
-        )
-        try:
-            done = store()
-        except Unfinished:  # the SDK has accepted the password and the key
-            if not abandon:
-                raise
-            vault.abandon_registration()
-            say("The interrupted registration is discarded.")
-            done = store()
-        _print_registered(done, options.output)
+        store = partial(vault.register, replace=replacing, allow_weak_password=allow_weak)
+
+        def register_under(chosen: str | bytes) -> Registered[bytes]:
+            say("Registering at three data centers …")
+            try:
+                return store(chosen, key)
+            except Unfinished:  # the SDK has accepted the password and the key
+                if not abandon:
+                    raise
+                vault.abandon_registration()
+                say("The interrupted registration is discarded.")
+                return store(chosen, key)
+
+        _print_registered(_with_new_password(register_under, password, "Password"), options.output)
 
 
 def recover(options: RecordOptions, password_file: str | None, *, yes: bool) -> None:
@@ -151,18 +156,19 @@ def change_password(
         old = _read_password(old_file, "--password-file")
         new = _read_password(new_file, "--new-password-file")
         _confirm_last_guess(vault, yes=yes)
-        registered = vault.change_password(
-            old or ask_guess("Current password"),
-            new or _ask_new_password("New password"),
-            allow_weak_password=allow_weak,
-        )
+        old = old or ask_guess("Current password")
+        change = partial(vault.change_password, old, allow_weak_password=allow_weak)
+        registered = _with_new_password(change, new, "New password")
         _say_confirmation(registered, "The password is changed")
         if options.output is TextFormat.JSON:
             print_json(_registration_json(registered))
 
 
 def _confirm_last_guess(vault: Vault, *, yes: bool) -> None:
-    """A script that retries an outdated password must not destroy the key."""
+    """Ask for confirmation, or require `--yes`, before using the last guess.
+
+    A script that retries an outdated password must not destroy the key.
+    """
     if yes or vault.status().guesses_remaining != 1:
         return
     warning = "1 guess remains, and a wrong password destroys the key permanently"
@@ -178,34 +184,39 @@ def status(options: RecordOptions) -> None:
 
 
 def _account(options: RecordOptions) -> str:
-    """Name the account and its vault, either of which may come from the environment."""
+    """Describe the account and its vault for a message, as they may come from the environment."""
     account = f"account {options.account!r}" if options.account else "the token's account"
     return f"{account} at {options.endpoint[0] if options.endpoint else options.connection_file}"
 
 
-def delete(options: RecordOptions, *, yes: bool) -> None:
+def delete(options: RecordOptions, *, yes: bool, final: bool) -> None:
     """Delete the key. Without `yes`, ask first. It creates no default state file."""
     with _access(options) as access:
         state = options.state or (access.default_state if access.has_default_state else None)
         is_known = state is not None and (access.has_default_state or os.path.lexists(state))
         with access.open_vault(state) as vault:
             if not yes:
-                confirm_or_cancel(f"Delete the key of {_account(options)} permanently?")
+                how = "permanently?" if final else "now? Only the tenant may be able to undo that."
+                confirm_or_cancel(f"Delete the key of {_account(options)} {how}")
             seen = vault.status()
-            vault.delete()
+            vault.delete(final=final)
         if is_known and access.previous_state:
-            _delete_in_both_vaults(access)
+            _delete_in_both_vaults(access, final=final)
         if options.output is TextFormat.JSON:
             print_json({"state": "none", "had_key": seen.registration_id is not None})
         else:
-            say(_describe_deletion(seen))
+            say(_describe_deletion(seen, final=final))
 
 
-def _delete_in_both_vaults(access: VaultAccess) -> None:
-    """A client whose state says that the key has moved ignores a failure of the previous vault."""
+def _delete_in_both_vaults(access: VaultAccess, *, final: bool) -> None:
+    """Delete the key in both the current and the previous vault of a succession.
+
+    No state file is used, because a client whose state says that the key has moved would ignore a
+    failure of the previous vault.
+    """
     try:
         with access.open_vault(None) as vault:
-            vault.delete()
+            vault.delete(final=final)
     except VaultError:
         say(
             "The key is deleted in the current vault, but the previous vault may still have one."
@@ -214,20 +225,27 @@ def _delete_in_both_vaults(access: VaultAccess) -> None:
         raise
 
 
-def _describe_deletion(before: RecordStatus) -> str:
+def _describe_deletion(before: RecordStatus, *, final: bool) -> str:
     if before.registration_id is not None:
         return "Deleted."
+    if final and before.deleted_at is not None:
+        return "The key was deleted earlier, and is now erased."
     if before.state == "locked":
         return "There was no key, because wrong guesses had destroyed it. The lock is deleted."
     if before.pending is not None:
         return "There was no key. An unfinished registration is deleted."
+    if final and was_used(before.era):
+        return "There was no key. If one was deleted earlier, it is now erased."
     if was_used(before.era):
         return "There was no key: it was deleted earlier, or has moved to another vault."
     return "There was no key: this account has never had one here. Check its name and the vault."
 
 
 def _confirm_replacement(vault: Vault, options: RecordOptions) -> bool:
-    """Whether there is a registration to replace; a repeated command must not destroy a key."""
+    """Return whether the account has a registration, and ask before a usable key is replaced.
+
+    Repeating a command by accident must not destroy a key.
+    """
     seen = vault.status()
     if seen.state in {"none", "locked"}:  # one node could hide the key
         seen = vault._confirmed_status(Confirmation(required=True)) or seen  # noqa: SLF001 - not for apps
@@ -235,6 +253,7 @@ def _confirm_replacement(vault: Vault, options: RecordOptions) -> bool:
         return seen.registration_id is not None
     if not sys.stdin.isatty():
         raise Failure(_HAS_KEY, Exit.CONFLICT)
+    say(f"The account has a key already. {_KEEP_KEY}.")
     confirm_or_cancel(f"Registering permanently destroys the key of {_account(options)}. Continue?")
     return True
 
@@ -281,17 +300,22 @@ def _print_status(seen: RecordStatus, output: TextFormat) -> None:
         "restored": seen.restored,
         "move": seen.move,
         "abandoned_is_active": seen.abandoned_is_active,
+        "deleted_at": seen.deleted_at and timestamp(seen.deleted_at.timestamp()),
+        "undo_until": seen.undo_until and timestamp(seen.undo_until.timestamp()),
+        "undone": seen.undone,
         "receipt": msgspec.to_builtins(seen.receipt),
     }
     if output is TextFormat.JSON:
         print_json(found)
         return
-    del found["receipt"], found["restored"], found["abandoned_is_active"]
+    del found["receipt"], found["restored"], found["abandoned_is_active"], found["undone"]
     for name, value in found.items():
         if value is not None:
             typer.echo(f"{name}: {value}")
     if seen.restored:
         typer.echo("restored: yes")
+    if seen.undone:
+        typer.echo("undone: yes")
     if seen.abandoned_is_active:
         say("The registration that you abandoned has taken effect, so its password is valid.")
     if seen.move in {"due", "unfinished"}:
@@ -310,6 +334,18 @@ def _read_password(source: str | None, option: str) -> str | bytes | None:
     except ValueError as error:
         raise InputError(f"{option} {source}: {error}; is it the right file?") from error
     return password
+
+
+def _with_new_password(
+    call: Callable[[str | bytes], Registered[bytes]], given: str | bytes | None, question: str
+) -> Registered[bytes]:
+    """Call `call` with the password `given`, or else ask for one until it is strong enough."""
+    while given is None:
+        try:
+            return call(_ask_new_password(question))
+        except WeakPassword as weak:
+            say(f"Not accepted: {weak}.")
+    return call(given)
 
 
 def _ask_new_password(question: str) -> str:

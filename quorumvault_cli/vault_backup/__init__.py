@@ -18,11 +18,12 @@ EVERY_S: Final = 3600
 ENDED_EVERY_S: Final = 60
 MAX_EVERY_S: Final = 7 * 86_400
 MAX_PACE_S: Final = 3 * 3600
-"""Below `retention.GRACE_S`, so that pauses alone never make a backup count as stalled."""
+"""The largest value of --pace. It is below `retention.GRACE_S`, so that pauses alone never make a
+backup count as stalled."""
 
 Url = Annotated[
     str,
-    typer.Argument(metavar="URL", help="A folder, or a URL such as s3://bucket/path."),
+    typer.Argument(metavar="URL", description="A folder, or a URL such as s3://bucket/path."),
 ]
 
 
@@ -33,46 +34,49 @@ def backup(
     node: Annotated[
         int | None,
         typer.Option(
-            min=1,
+            ge=1,
             autocompletion=node_ids,
-            help="Back up only from this node. This works even if the vault has no quorum.",
+            description="Back up only from this node. This works even if the vault has no quorum.",
         ),
     ] = None,
     keep: Annotated[
         int | None,
         typer.Option(
-            min=1,
+            ge=1,
             show_default=f"{KEEP}; with --node, all",
-            help="How many backups to keep.",
+            description="How many backups to keep.",
         ),
     ] = None,
     pace: Annotated[
         int,
-        typer.Option(min=0, max=MAX_PACE_S, help="Spread the work over at most this many seconds."),
+        typer.Option(
+            ge=0, le=MAX_PACE_S, description="Spread the work over at most this many seconds."
+        ),
     ] = PACE_S,
     storage_option: StorageOption = None,
     ended_only: Annotated[
-        bool, typer.Option("--ended-only", help="Store only the lists of locks and deletions.")
+        bool,
+        typer.Option("--ended-only", description="Store only the lists of locks and deletions."),
     ] = False,
     service: Annotated[
-        bool, typer.Option("--service", help="Back up periodically until SIGTERM.")
+        bool, typer.Option("--service", description="Back up periodically until SIGTERM.")
     ] = False,
     every: Annotated[
         int | None,
         typer.Option(
-            min=1,
-            max=MAX_EVERY_S,
+            ge=1,
+            le=MAX_EVERY_S,
             show_default=str(EVERY_S),
-            help="Seconds between backups, with --service.",
+            description="Seconds between backups, with --service.",
         ),
     ] = None,
     ended_every: Annotated[
         int | None,
         typer.Option(
-            min=1,
-            max=MAX_EVERY_S,
+            ge=1,
+            le=MAX_EVERY_S,
             show_default=str(ENDED_EVERY_S),
-            help="Seconds between lists of locks and deletions, with --service.",
+            description="Seconds between lists of locks and deletions, with --service.",
         ),
     ] = None,
     once: Annotated[
@@ -81,7 +85,7 @@ def backup(
             "--once",
             envvar=ONCE_VARIABLE,
             hidden=True,
-            help="Do what the service has due, and exit.",
+            description="Do what the service has due, and exit.",
         ),
     ] = False,
     output: OutputLines = Format.TABLE,
@@ -130,7 +134,7 @@ def backup(
                 )
                 BackupService(job, report).run(every, ended_every)
         elif ended_only:
-            ended, _ = job.store_lists()
+            ended, _ = job.store_lists(once=True)
             report.lists_stored(ended)
             if node is None and not ended.complete:
                 raise Failure(
@@ -148,13 +152,14 @@ def backups(
     url: Url,
     *,
     max_age: Annotated[
-        float | None, typer.Option(metavar="HOURS", help="The newest backup's maximum age.")
+        float | None, typer.Option(metavar="HOURS", description="The newest backup's maximum age.")
     ] = None,
     vault: Annotated[
-        UUID | None, typer.Option(metavar="CLUSTER_ID", help="List only this vault's backups.")
+        UUID | None,
+        typer.Option(metavar="CLUSTER_ID", description="List only this vault's backups."),
     ] = None,
     verify: Annotated[
-        bool, typer.Option("--verify", help="Read every backup and check its hashes.")
+        bool, typer.Option("--verify", description="Read every backup and check its hashes.")
     ] = False,
     storage_option: StorageOption = None,
     output: Output = Format.TABLE,

@@ -10,6 +10,7 @@ import typer
 from cluster.vault_backup.document import node_of, time_of
 from quorumvault_admin.vault_backup.histories import GUIDE
 from quorumvault_admin.vault_backup.inventory import history_breaks
+from quorumvault_admin.vault_backup.repository import age_among
 from quorumvault_cli.options import Format
 from quorumvault_cli.output import one_line, print_json, table
 from quorumvault_engines.text import duration, size, timestamp
@@ -54,7 +55,7 @@ def _newest_lists(repository: Repository) -> list[str]:
 def _vault_facts(
     repository: Repository, backups: list[VaultBackup], now: float
 ) -> dict[str, object]:
-    age_s = repository.age_s(now)
+    age_s, pinned = age_among(backups, now), repository.pinned(backups)
     return {
         "cluster_id": str(repository.cluster_id),
         "age_s": None if age_s is None else round(age_s),
@@ -62,7 +63,7 @@ def _vault_facts(
             (facts_of(each.manifest.summary) if each.manifest else _id_facts(each.id))
             | {
                 "state": each.state,
-                "pinned": repository.is_pinned(each.id),
+                "pinned": each.id in pinned,
                 "problem": each.problem or None,
             }
             for each in backups
@@ -73,13 +74,14 @@ def _vault_facts(
 
 
 def _lines(repository: Repository, backups: list[VaultBackup], now: float) -> list[str]:
+    pinned = repository.pinned(backups)
     lists = [
         f"{duration(now - time_of(each))} (node {node_of(each)})"
         for each in _newest_lists(repository)
     ]
     return [
         f"Vault {repository.cluster_id}",
-        *table(HEAD, [_row(repository, each, now) for each in backups]),
+        *table(HEAD, [_row(each, now, is_pinned=each.id in pinned) for each in backups]),
         *(one_line(f"Note: {each.problem}.") for each in backups if each.problem),
         *(
             f"Note: by its node's clock, backup {each.id} is from {timestamp(each.not_before)}."
@@ -94,8 +96,8 @@ def _lines(repository: Repository, backups: list[VaultBackup], now: float) -> li
     ]
 
 
-def _row(repository: Repository, backup: VaultBackup, now: float) -> list[str | int | None]:
-    state = f"{backup.state}, pinned" if repository.is_pinned(backup.id) else str(backup.state)
+def _row(backup: VaultBackup, now: float, *, is_pinned: bool) -> list[str | int | None]:
+    state = f"{backup.state}, pinned" if is_pinned else str(backup.state)
     figures: list[str | int | None] = [None] * 3
     if backup.manifest is not None:
         summary = backup.manifest.summary

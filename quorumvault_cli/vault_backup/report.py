@@ -44,14 +44,14 @@ class BackupReport:
             say(self._line(one_line(f"Warning: {problem}")), style="yellow")
 
     def run_ended(self, result: BackupResult) -> None:
-        """Print the result of a run that stored a backup and the lists."""
+        """Print the result of a run that stored a backup and the lists of endings."""
         self.warn(*result.failures, *result.pruned.failures, *result.ended.failures)
         lines, facts = _backup_result(result.summary, result.pruned)
         more_lines, more_facts = _ended_result(result.ended)
         self._show(lines + more_lines, facts | more_facts)
 
     def lists_stored(self, ended: EndedRound) -> None:
-        """Print the result of a run that stored only the lists."""
+        """Print the result of a run that stored only the lists of endings."""
         self.warn(*ended.failures)
         self._show(*_ended_result(ended))
 
@@ -63,7 +63,7 @@ class BackupReport:
         """Say why the service made a backup before one was due."""
         self.log("The storage had no backup of the current vault, so one was made at once.")
 
-    def turn_ended(self, task: str, problems: Sequence[Exception]) -> None:
+    def task_ran(self, task: str, problems: Sequence[Exception]) -> None:
         """Print a problem of the service when it first appears, and a line when all are gone."""
         known = self._known_problems.get(task, [])
         lines = [

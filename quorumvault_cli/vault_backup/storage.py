@@ -11,6 +11,7 @@ import typer
 from quorumvault.storage import urls
 from quorumvault.storage.client import Storage
 from quorumvault.storage.errors import BackupError
+from quorumvault.storage.packages import require_package
 from quorumvault_admin.errors import InvalidInputError
 from quorumvault_cli.backup import errors, saved_settings
 from quorumvault_cli.exits import Failure
@@ -35,8 +36,6 @@ def check_arguments(url: str | None, options: list[str] | None, what: str) -> No
         saved_settings.check_url(url, what)
         location = urls.parse_url(urls.absolute_url(url), values)
         if location.protocol not in {"folder", "gdrive"}:
-            from quorumvault.storage.connect import require_package
-
             require_package(location)
     except BackupError as error:
         raise typer.BadParameter(f"{what}: {errors.message(error)}") from error

@@ -20,14 +20,14 @@ from quorumvault_cli.options import (
 from quorumvault_engines.inputs.times import parse_time
 
 From = Annotated[
-    str, typer.Option("--from", metavar="URL", help="The storage that holds the backups.")
+    str, typer.Option("--from", metavar="URL", description="The storage that holds the backups.")
 ]
 BackupIds = Annotated[
     list[str] | None,
     typer.Option(
         "--backup",
         metavar="ID",
-        help="Use this backup.",
+        description="Use this backup.",
         show_default="for each shard, the backup with its latest changes",
     ),
 ]
@@ -46,45 +46,49 @@ def _unix_time(text: str) -> float:
 
 
 def cluster_restore(
-    directory: Annotated[Path, typer.Argument(help="The cluster directory.", file_okay=False)],
+    directory: Annotated[
+        Path, typer.Argument(description="The cluster directory.", file_okay=False)
+    ],
     url: From,
     backup: BackupIds = None,
     without: Annotated[
         list[int] | None,
-        typer.Option(metavar="NODE", help="Ignore all backups from this node's seat."),
+        typer.Option(metavar="NODE", description="Ignore all backups from this node's seat."),
     ] = None,
     host: Annotated[
         list[str] | None,
-        typer.Option(metavar="SEAT=HOST", help="Move a seat to another host."),
+        typer.Option(metavar="SEAT=HOST", description="Move a seat to another host."),
     ] = None,
     again: Annotated[
         bool,
         typer.Option(
-            "--again", help="Restore anew from the same backups, if the restored vault was lost."
+            "--again",
+            description="Restore anew from the same backups, if the restored vault was lost.",
         ),
     ] = False,
     with_moved: Annotated[
         bool,
         typer.Option(
             "--with-moved",
-            help="Also restore keys that had moved to a new vault. Name a --backup that finished "
-            "before the new vault's backup began.",
+            description="Also restore keys that had moved to a new vault. "
+            "Name a --backup that finished before the new vault's backup began.",
         ),
     ] = False,
     ended_until: Annotated[
         str | None,
         typer.Option(
             metavar="TIME",
-            help="Leave out every list of locks and deletions that was fetched at or after this "
-            "time, such as 2026-12-24T18:30:00Z. Lists are left out whole, so this also revives "
-            "keys that were locked or deleted before that time, often all since the backup.",
+            description="Leave out every list of locks and deletions that was fetched at or "
+            "after this time, such as 2026-12-24T18:30:00Z. "
+            "Lists are left out whole, so this also revives keys that were locked or deleted "
+            "before that time, often all since the backup.",
         ),
     ] = None,
     authority_key: AuthorityKey = None,
     trust_clock: TrustClock = False,
     storage_option: StorageOption = None,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show what would be lost.")
+        bool, typer.Option("--dry-run", description="Only show what would be lost.")
     ] = False,
     output: Output = Format.TABLE,
 ) -> None:
@@ -140,7 +144,7 @@ def node_restore(
     check: Annotated[
         bool,
         typer.Option(
-            "--check", help="Only test that a backup can be read. The node may be running."
+            "--check", description="Only test that a backup can be read. The node may be running."
         ),
     ] = False,
     backup: BackupIds = None,

@@ -1,8 +1,9 @@
-"""Shows the custodians the restore that their token is for, and asks them to agree.
+"""Shows the custodians which restore an HSM token is provisioned for, and asks them to agree.
 
-They also see it when the token is for a node that joins later. A token is enrolled for a life of
-the vault, whose id does not depend on the members. So an operator could afterwards edit the cluster
-file, and use that token for one of the nodes that load the backup.
+The custodians see the restore even if the token is for a node that joins the restored vault later,
+and so loads no backup. The reason is that a token is bound only to the vault's life id, which does
+not depend on the members. An operator could therefore edit the cluster file afterwards, and use
+that token for a node that does load the backup.
 """
 
 from __future__ import annotations
@@ -30,11 +31,16 @@ def showing_restore(
     ask: bool,
     must_count: bool,
 ) -> Iterator[Callable[[bytes], None]]:
-    """Yield a function that takes the backup key, and shows the restore if there was one.
+    """Yield a function that shows the custodians what the vault's last restore keeps and loses.
 
-    The storage is needed only to count revived keys. It is tried first, so that nobody types words
-    for a command that then fails. `must_count` is false for a node that joins later, because the
-    backups may be gone by then.
+    The function takes the key that opens the vault's backups. With `ask`, it ends the command
+    unless the custodians agree. It does nothing if the vault was never restored.
+
+    A restore that leaves out lists of endings brings locked and deleted keys back. Counting those
+    keys needs the backups' storage at `url`. The storage is checked before the `with` block runs,
+    so that the custodians do not type their recovery words for a command that then fails. With
+    `must_count`, such a restore is refused if `url` is None. `must_count` is false for a node that
+    joins later, because the backups may be gone by then.
     """
     left_out = cluster.restore.left_out if cluster.restore else ()
     if left_out and must_count and url is None:

@@ -39,7 +39,10 @@ def describe(
     check: bool = False,
     revived: RevivedKeys | None = None,
 ) -> str:
-    """The backups as a table, and what a restore from them loses; `check` means a rehearsal."""
+    """Return a table of the backups, and text that says what a restore from them loses.
+
+    `check` is true if the restore is only a rehearsal.
+    """
     sources, rows = backups.sources, []
     for each in backups.backups:
         summary, used = each.summary, sources.count(each)
@@ -189,9 +192,9 @@ def _facts(cluster: ClusterFile, chosen: Choice) -> dict[str, Any]:
 
 
 def _times(backups: RestoreSet, ended_until: int | None) -> tuple[int, int]:
-    """Return the Unix time of the restored records, and that of the locks and deletions.
+    """Return two Unix times: that of the restored records, and that of the locks and deletions.
 
-    If the second time is unknown, the first one is its upper limit.
+    If the second time is unknown, the first one is returned in its place.
     """
     state = min(each.summary.earlier_time for each in backups.sources)
     return state, ended_until or state

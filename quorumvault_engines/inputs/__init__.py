@@ -1,7 +1,7 @@
-"""Small files and option values, as people save and type them (commands.md, Files and secrets).
+"""Readers of the small files and option values that people write (commands.md, Files and secrets).
 
-Every function raises `InputError`. Its argument `what` is the place that the person wrote:
-"--password-file", "hsm.pin_file". No message repeats the content of a secret file.
+Every function raises `InputError`. Its argument `what` names the option or setting for the message,
+such as "--password-file" or "hsm.pin_file". No message repeats the content of a secret file.
 """
 
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 MAX_BYTES: Final = 1 << 20
 MAX_DEPTH: Final = 16
-"""Of nested tables and lists; real files have four levels."""
+"""The deepest nesting of tables and lists that is accepted. Real files have four levels."""
 VERBATIM: Final = ".verbatim"
 """A password or PIN file with this suffix is read as version 0.1.0 read every such file."""
 MARK: Final = "\ufeff"
@@ -45,7 +45,7 @@ _LOOKALIKES: Final = {
 
 
 def place(path: Path | None, what: str) -> str:
-    """How messages name a file; None is stdin."""
+    """Return a file's description for messages: `what`, then the path, or "(stdin)" for None."""
     if path is None:
         return f"{what} (stdin)"
     name = str(path)
@@ -53,7 +53,10 @@ def place(path: Path | None, what: str) -> str:
 
 
 def folder_of(path: Path) -> Path:
-    """Where the relative paths in a file start; for a pipe, in the working directory."""
+    """Return the folder to which the paths in a file are relative.
+
+    That is the file's own folder, or the working directory if it is a pipe.
+    """
     return path.resolve().parent if path.is_file() else Path.cwd()
 
 
@@ -62,8 +65,8 @@ def read_bytes(
 ) -> bytes:
     """The content of a file, or of stdin for None; never reads much more than `limit`.
 
-    People give a secret in place of its file. So if a `secret` file does not exist, the error names
-    only the nearest folder that does, unless the name shows that the path is meant as one.
+    People sometimes pass the secret itself instead of a path. So if a `secret` file does not exist,
+    the error shows only the nearest folder that does, unless the name is clearly that of a file.
     """
     where = place(path, what)
     try:
@@ -97,13 +100,19 @@ def _is_file_name(path: Path) -> bool:
 
 
 def open_text(file: io.BufferedReader, errors: str) -> io.TextIOWrapper:
-    """Read UTF-8, or the encoding of a byte-order mark, with LF as line end. The mark stays."""
+    """Open a file as text: UTF-8, or the encoding that its byte-order mark names.
+
+    Line endings become LF. The byte-order mark is not removed.
+    """
     _, encoding = webencodings.decode(file.peek(3)[:3], "utf-8")
     return io.TextIOWrapper(file, encoding.name, errors)
 
 
 def decode_text(data: bytes, where: str, errors: str = "strict", *, zeros: bool = False) -> str:
-    """The text without its mark. `errors` is as for `bytes.decode`; `zeros` allows zero bytes."""
+    """Decode text, and remove its byte-order mark.
+
+    `errors` is as for `bytes.decode`. NUL characters are refused unless `zeros` is set.
+    """
     try:
         text = open_text(io.BufferedReader(io.BytesIO(data)), errors).read()
         end = -1 if zeros else text.find("\0")
@@ -122,9 +131,10 @@ def read_text(path: Path | None, what: str, limit: int = MAX_BYTES, *, secret: b
 
 
 def read_password(path: Path | None, what: str, note: Callable[[str], object]) -> str | bytes:
-    """The only line of a UTF-8 file, with its spaces; `bytes` only from a `VERBATIM` file.
+    """Return the only line of a UTF-8 file, with its spaces, or the bytes of a `VERBATIM` file.
 
-    `note` is told what an editor does not show, and may explain a wrong password.
+    `note` is called with a message if the file has a byte-order mark, or white space around the
+    password. An editor shows neither, and they may explain a wrong password.
     """
     data = read_bytes(path, what, secret=True).removesuffix(b"\n").removesuffix(b"\r")
     if data and path is not None and path.suffix == VERBATIM:
@@ -151,7 +161,10 @@ def _is_utf8(data: bytes) -> bool:
 
 
 def _secret(data: bytes, where: str, *, strip: bool) -> str:
-    """A wrong secret costs a guess, so whatever has two readings is refused."""
+    """Decode a password or PIN, and refuse anything but a single line of UTF-8.
+
+    A wrong secret costs a guess, so an ambiguous file is refused instead of interpreted.
+    """
     if b"\0" in data or not _is_utf8(data):
         raise InputError(f"{where} is not UTF-8 text; save it as UTF-8 {_EARLIER}")
     text = decode_text(data, where)
@@ -230,7 +243,7 @@ def read_toml(path: Path, what: str) -> dict[str, Any]:
 
 
 def _advice(text: str, error: Exception) -> str:
-    """Name a cause that is hard to see in the line that a parser refused."""
+    """Return advice for a parser's error, naming a hard-to-see character in its line if any."""
     numbers = re.findall(r"line (\d+),? column \d+(?: \(char \d+)?\)$", str(error))
     line = text.split("\n")[int(numbers[0]) - 1] if numbers else ""
     causes = (cause for pattern, cause in _LOOKALIKES.items() if re.search(pattern, line))

@@ -91,7 +91,10 @@ def parse_certificates(data: bytes, where: str) -> list[x509.Certificate]:
 
 
 def certificate_file(cert: Path, key: Path) -> Path:
-    """`cert`, or `cert`.new if a renewal was interrupted after it had replaced the key."""
+    """Return the certificate file to use with `key`.
+
+    That is `cert`, or `cert`.new if a renewal was interrupted after it had replaced the key.
+    """
     new = cert.parent / f"{cert.name}.new"
     with contextlib.suppress(InputError):
         public = read_certificates(new, "certificate")[0].public_key()
@@ -116,7 +119,10 @@ def _pem(found: list[x509.Certificate]) -> str:
 
 
 def _plain(data: bytes) -> bytes:
-    """The file as PEM wants it. PEM is ASCII, so the encodings of joined files need not agree."""
+    """Remove the bytes that PEM cannot contain, and the white space around each line.
+
+    PEM is ASCII, so this also works for a file that was joined from files of different encodings.
+    """
     lines = data.translate(None, _NOT_IN_PEM).strip().splitlines()
     return b"\n".join(line.strip() for line in lines) + b"\n"
 

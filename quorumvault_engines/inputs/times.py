@@ -12,11 +12,15 @@ _TIME: Final = re.compile(
     r"\d\d(?!-\d\d$)(?::?(?P<minutes>\d\d)(?::?(?P<seconds>\d\d)(?:[.,]\d+)?)?)?"
     r"(?: ?(?:Z|[+-][\d:]+))?"
 )
-"""Python accepts more. It reads `18.30` as 0.3 s after 18:00, and `18-15` as 18:00 in a zone."""
+"""The accepted forms of a date with a time. Python's own parser accepts more, with surprises: it
+reads `18.30` as 0.3 s after 18:00, and `18-15` as 18:00 in a time zone."""
 
 
 class TypedTime(NamedTuple):
-    """What was typed. Each option has its own rule for a missing zone or time of day."""
+    """A date or time that a person has typed, with its precision.
+
+    Each command-line option has its own rule for a missing zone or time of day.
+    """
 
     start: datetime
     """It has a zone only if one was typed."""

@@ -14,6 +14,8 @@ use crate::rows::{LedgerRow, Record};
 type Digest = [u8; 32];
 
 const EPOCH_SPAN: u64 = 1 << 40;
+/// The kind of an entry that names a hidden key, as in `cluster/state_machine/endings.py`.
+const HIDDEN: u8 = 3;
 
 /// A sum of SHA-256(id ‖ value), mod 2^256.
 #[derive(Clone, Copy, Default)]
@@ -74,8 +76,21 @@ pub struct Tally {
     #[pyo3(get)]
     locked: u64,
     full: Vec<(Id, u64)>,
+    /// Active keys that an undo has brought back.
+    #[pyo3(get)]
+    undone: u64,
     /// Entries of `cluster/state_machine/endings.py`: id, era, locked.
     ended: Vec<[u8; 32 + 8 + 1]>,
+    hidden: Vec<HiddenKey>,
+}
+
+/// The order of the fields sorts these keys by the time of their deletion.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct HiddenKey {
+    deleted_ms: u64,
+    record_id: Id,
+    era: u64,
+    registration_id: Id,
 }
 
 impl Tally {
@@ -92,6 +107,16 @@ impl Tally {
             }
             let record = Record::parse(value).map_err(refused)?;
             self.locked += u64::from(record.locked);
+            if let (Some(deleted_ms), Some(key)) = (record.deleted_ms, record.active) {
+                self.hidden.push(HiddenKey {
+                    deleted_ms,
+                    record_id: *id,
+                    era: record.era,
+                    registration_id: *key.registration_id,
+                });
+                continue;
+            }
+            self.undone += u64::from(record.list_era.is_some());
             match record.active {
                 Some(_) if record.attempts.len() < limit => self.active += 1,
                 Some(_) => self.full.push((*id, record.era)),
@@ -132,7 +157,9 @@ impl Tally {
         self.active += other.active;
         self.locked += other.locked;
         self.full.extend(other.full);
+        self.undone += other.undone;
         self.ended.extend(other.ended);
+        self.hidden.extend(other.hidden);
     }
 }
 
@@ -168,9 +195,28 @@ impl Tally {
         self.full.clone()
     }
 
-    fn ended(&mut self) -> &[u8] {
+    fn ended(&mut self) -> Vec<u8> {
         self.ended.sort_unstable();
-        self.ended.as_flattened()
+        self.hidden.sort_unstable();
+        let mut entries = self.ended.as_flattened().to_vec();
+        for key in &self.hidden {
+            entries.extend(key.record_id);
+            entries.extend(key.era.to_be_bytes());
+            entries.push(HIDDEN);
+            entries.extend(key.registration_id);
+            entries.extend(key.deleted_ms.to_be_bytes());
+        }
+        entries
+    }
+
+    fn hidden(&mut self) -> Vec<u8> {
+        self.hidden.sort_unstable();
+        let mut queued = Vec::new();
+        for key in &self.hidden {
+            queued.extend(key.deleted_ms.to_be_bytes());
+            queued.extend(key.record_id);
+        }
+        queued
     }
 }
 

@@ -6,6 +6,7 @@
 use crate::packed::Id;
 
 const MAX_COUNTER: u64 = 1 << 53;
+const MAX_TIME_MS: u64 = 1 << 47;
 const MAX_LIMIT: usize = 100;
 const MAX_ROW_IDS: usize = 4 * MAX_LIMIT;
 const SEALED_BYTES: std::ops::RangeInclusive<usize> = 309..=1332;
@@ -29,6 +30,7 @@ pub struct Proof<'a> {
     pub signature: &'a [u8; 64],
 }
 
+/// A record with a hidden key is read as `shown` in `record.py` returns it, with `deleted_ms`.
 pub struct Record<'a> {
     pub version: u64,
     pub era: u64,
@@ -38,6 +40,10 @@ pub struct Record<'a> {
     pub last_proof: Option<Proof<'a>>,
     pub locked: bool,
     extension: Option<Extension>,
+    /// Only the formats of a hidden key and of an undone deletion have it.
+    pub list_era: Option<u64>,
+    /// If it is set, `active` is not active but hidden.
+    pub deleted_ms: Option<u64>,
 }
 
 #[derive(Default, PartialEq)]
@@ -60,7 +66,8 @@ impl<'a> Record<'a> {
         let record = Reader(value).record().ok_or(MALFORMED)?;
         record.check()?;
         if let Some(known) = &record.extension {
-            let needed = record.active.is_some() && *known != Extension::default();
+            let has_contents = record.list_era.is_some() || *known != Extension::default();
+            let needed = record.active.is_some() && has_contents;
             require(needed, "is extended without need")?;
             let ordered = match known.guesses {
                 0 => known.latest == 0,
@@ -72,6 +79,7 @@ impl<'a> Record<'a> {
         Ok(record)
     }
 
+    /// Whether it has any format but the first, which is the only one that `row_writer` knows.
     pub fn is_extended(&self) -> bool {
         self.extension.is_some()
     }
@@ -89,8 +97,9 @@ impl<'a> Record<'a> {
             );
         };
         require(!self.locked, "is locked and has an active registration")?;
+        let list_era = self.list_era.unwrap_or(self.era);
         require(
-            active.birth_era < self.era,
+            active.birth_era < list_era && list_era <= self.era,
             "has an active registration from its own era or a later one",
         )?;
         require(
@@ -102,7 +111,7 @@ impl<'a> Record<'a> {
             return Ok(());
         };
         require(
-            last.era + 1 == self.era,
+            last.era + 1 == list_era,
             "has a last proof that did not end the era before",
         )?;
         require(
@@ -147,41 +156,69 @@ struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn record(mut self) -> Option<Record<'a>> {
-        let extended = match (self.array()?, self.counter()?) {
-            (8, 1) => false,
-            (10, 2) => true,
-            _ => return None,
-        };
-        let record = Record {
+        let (fields, tag) = (self.array()?, self.counter()?);
+        let mut record = Record {
             version: self.counter()?,
             era: self.counter()?,
             active: self.optional(5, Self::sealed_registration)?,
             pending: self.optional(5, Self::sealed_registration)?,
             attempts: self.ids(MAX_LIMIT)?,
-            last_proof: self.optional(3, |reader| {
-                Some(Proof {
-                    attempt_id: reader.fixed()?,
-                    era: reader.counter()?,
-                    signature: reader.fixed()?,
-                })
-            })?,
+            last_proof: self.optional(3, Self::last_proof)?,
             locked: self.boolean()?,
-            extension: if extended {
-                Some(self.extension()?)
-            } else {
-                None
-            },
+            extension: None,
+            list_era: None,
+            deleted_ms: None,
         };
+        match (fields, tag) {
+            (8, 1) => {}
+            (10, 2) => record.extension = Some(self.extension()?),
+            (9, 3) => self.hidden_key(&mut record)?,
+            (11, 4) => {
+                record.extension = Some(self.extension()?);
+                record.list_era = Some(self.counter()?);
+            }
+            _ => return None,
+        }
         self.0.is_empty().then_some(record)
     }
 
+    fn last_proof(&mut self) -> Option<Proof<'a>> {
+        Some(Proof {
+            attempt_id: self.fixed()?,
+            era: self.counter()?,
+            signature: self.fixed()?,
+        })
+    }
+
+    /// Moves the hidden key into the record's own fields, which must be empty.
+    fn hidden_key(&mut self, record: &mut Record<'a>) -> Option<()> {
+        let is_empty =
+            record.active.is_none() && record.attempts.is_empty() && record.last_proof.is_none();
+        self.array().filter(|&fields| fields == 6 && is_empty)?;
+        record.active = Some(self.optional(5, Self::sealed_registration)??);
+        record.attempts = self.ids(MAX_LIMIT)?;
+        record.last_proof = self.optional(3, Self::last_proof)?;
+        record.extension = Some(self.sign_ins()?);
+        record.list_era = Some(self.counter()?);
+        record.deleted_ms = Some(self.counter().filter(|&time| time < MAX_TIME_MS)?);
+        Some(())
+    }
+
     fn extension(&mut self) -> Option<Extension> {
+        let sign_ins = self.sign_ins()?;
+        Some(Extension {
+            has_owner: self.optional(2, Self::owner)?.is_some(),
+            ..sign_ins
+        })
+    }
+
+    fn sign_ins(&mut self) -> Option<Extension> {
         self.array().filter(|&fields| fields == 3)?;
         Some(Extension {
             blocked_through: self.counter()?,
             latest: self.counter()?,
             guesses: self.counter()?,
-            has_owner: self.optional(2, Self::owner)?.is_some(),
+            has_owner: false,
         })
     }
 

@@ -1,6 +1,10 @@
 """`quorumvault audit` notices every change of an exported trail, and only changes."""
 
+import gzip
+import json
+import os
 from contextlib import closing
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -98,14 +102,17 @@ def test_verify_reports_how_a_trail_was_changed(rows, change, code, words):
         (lambda r: [r[:7], r[7:]], 0, "intact"),
         (lambda r: [r[:5], r[8:]], 8, "lines 6 to 8 are missing"),
         (lambda r: [r[:5], r[7:-1]], 8, "lines 6 to 7 are missing"),
-        (lambda r: [r[:5] + r[7:]], 8, "lines 6 to 7 are missing"),
+        (lambda r: [r[:5] + r[7:]], 9, "lines 6 to 7 are missing, because the node pruned"),
+        (lambda r: [r[7:], r[:5]], 9, "lines 6 to 7 are missing, because the node pruned"),
+        (lambda r: [r[:5] + r[7:-1]], 8, "lines 6 to 7 are missing"),
+        (lambda r: [r[:5] + r[6:]], 8, "line 6 is missing"),
         (lambda r: [r[:2] + r[3:5], r[7:]], 8, "line 3 is missing"),
         (lambda r: [altered(r[:5]), r[7:]], 8, "line 3 was altered"),
         (lambda r: [r[:5], altered(r[7:])], 8, "line 8 was altered"),
         (lambda r: [r[:5], r[7:8] + r[9:]], 8, "line 9 is missing"),
     ],
 )
-def test_only_a_signed_pruning_explains_a_gap_and_only_between_two_files(split, code, words):
+def test_only_a_signed_pruning_explains_a_gap(split, code, words):
     pair = pair_of(1)
     checkpoint = Line(kind="checkpoint", details={"cluster_id": str(CLUSTER_ID), "through": [9]})
     with closing(Database(Path("data/audit"), "life", 1, bytes(32))) as database:
@@ -117,6 +124,56 @@ def test_only_a_signed_pruning_explains_a_gap_and_only_between_two_files(split, 
         Path(name).write_text("\n".join(part))
     result = run(f"verify {' '.join(files)} --ca ca.pem")
     assert (result.exit_code, words in result.stdout) == (code, True), result.stdout
+
+
+@pytest.mark.parametrize(
+    ("change", "code"), [(list, 0), (altered, 8), (lambda r: r[:2] + r[3:], 8)]
+)
+def test_rotated_files_of_several_nodes_are_judged_alike_in_any_order(rows, change, code):
+    one, two = change(rows), exported("two", 2)
+    Path("log").write_text("")
+    Path("log.1").write_text("\n".join(two[1:] + one[3:]))
+    Path("log.2").write_text("\n".join(one[1:3]))
+    Path("log.3.gz").write_bytes(gzip.compress("\n".join(one[:1] + two[:2]).encode()))
+    for names in permutations(("log.1", "log.2", "log.3.gz")):
+        result = run(f"verify log {' '.join(names)} --ca ca.pem")
+        assert result.exit_code == code, (names, result.stdout)
+
+
+def test_a_pipe_cannot_be_sorted_so_a_wrong_order_is_refused(rows):
+    Path("new").write_text("\n".join(rows[2:]))
+    reader, writer = os.pipe()
+    with os.fdopen(writer, "w") as pipe:
+        pipe.write("\n".join(rows[:2]))
+    with os.fdopen(reader), pytest.raises(Failure, match="give the oldest first") as refused:
+        run(f"verify new /dev/fd/{reader} --ca ca.pem")
+    assert refused.value.exit_code == 2
+
+
+@pytest.mark.usefixtures("rows")
+@pytest.mark.parametrize("command", ["verify --ca ca.pem", "show", "show --count"])
+@pytest.mark.parametrize(
+    "content",
+    [b"", b"x\n", b"{}\n" * 100_000, gzip.compress(b"x\n" * 99), b"\x1f\x8bx", b"\0" * 99_999],
+    ids=["empty", "short", "long", "gzip", "damaged gzip", "zeros"],
+)
+def test_a_file_that_is_no_trail_is_refused_in_one_line(command, content):
+    Path("other").write_bytes(content)
+    result = CliRunner().invoke(app, ["audit", *command.split(), "other"])
+    assert (result.exception.exit_code, result.output) == (2, "")
+
+
+def test_a_compressed_file_that_was_cut_off_is_refused(rows):
+    Path("trail.gz").write_bytes(gzip.compress("\n".join(rows).encode())[:-30])
+    with pytest.raises(Failure, match="ended before"):
+        run("show trail.gz")
+
+
+def test_only_the_first_foreign_lines_in_a_trail_are_named(rows):
+    result = verify(["x", *rows, *["x"] * 1999])
+    assert (result.exit_code, result.stdout.count("not a whole audit line")) == (9, 21)
+    assert "trail, 1,980 more" in result.stdout
+    assert run("show trail").stderr.count("\n") == 21
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -189,6 +246,60 @@ def test_a_history_says_what_it_may_lack(trails, options, words):
     assert said.count("\n") == bool(words)
 
 
+ASKED = {"issuer": "app", "token_digest": "01", "signed_in": "9:00", "request_id": "call.1"}
+
+
+@pytest.mark.usefixtures("rows")
+@pytest.mark.parametrize("field", ASKED)
+def test_two_nodes_may_name_one_caller_but_not_two(field):
+    """In 0.10.0, all nodes that proposed a command in the same millisecond named its caller."""
+    claims = {1: ASKED, 2: ASKED | {field: "other"}}
+    result = history(WHOLE | {n: [event(6, "replaced", "1", **x)] for n, x in claims.items()})
+    assert ("node 2 names another caller than node 1" in result.stderr) == (field != "request_id")
+    assert result.stdout.count("replaced") == 1
+
+
+@pytest.mark.usefixtures("rows")
+def test_a_count_has_each_event_once_under_the_issuer_that_any_node_names():
+    issuers = [(None, "app"), ("app", None), ("app", "app"), (None, None), ("app", "job", "app")]
+    trails = {node: [] for node in range(1, 6)}
+    for index, named in enumerate(issuers, 1):
+        for node, issuer in enumerate(named, 1):
+            line = event(index, "deleted", "1", **({"issuer": issuer} if issuer else {}))
+            trails[node].append(replace(line, tenant="shop"))
+    assert history(trails, "--count --last 1").stdout.splitlines() == [
+        "count  kind     tenant  issuer",
+        "    3  deleted  shop    app",
+        "    1  deleted  shop    (the nodes name different issuers)",
+        "    1  deleted  shop    -",
+    ]
+    first = run("show trail --count -o json").stdout.splitlines()[0]
+    assert json.loads(first) == {"count": 5, "kind": "started", "tenant": None, "issuer": None}
+
+
+@pytest.mark.usefixtures("rows")
+def test_since_leaves_out_earlier_events_and_the_doubts_about_them():
+    events = [event(n, "deleted", f"299{n}-01-01T00:00:00.000Z") for n in (1, 2, 3)]
+    trails = dict.fromkeys((1, 2, 3, 4, 6), (Line(kind="trail-lost"), *events))
+    result = history(trails, "--since 2992-01-01T01:00+01:00")
+    assert ([row[:4] for row in result.stdout.splitlines()], result.stderr) == (
+        ["2992", "2993"],
+        "",
+    )
+
+
+def test_a_history_points_to_the_files_from_before_a_restore_and_puts_them_first(rows):
+    verify(rows)
+    with closing(Database(Path("audit"), "second life", 1, bytes(32))) as database:
+        database.append([Line(kind="started", details={"epoch": 358})])
+        database.append([replace(event(2, "deleted", "1"), id="358-0-2-0")])
+    Path("restored").write_text(run("export --data-dir .").stdout)
+    said = run(f"show restored --account {'cd' * 32}").stderr
+    assert "the vault was restored at 2" in said
+    shown = run(f"show restored trail --account {RECORD}").stdout
+    assert [row.split()[1] for row in shown.splitlines()] == ["locked", "deleted"]
+
+
 def test_a_history_says_that_a_pruned_trail_begins_later(rows):
     Path("trail").write_text("\n".join(rows[2:]))
     assert "node 1 begins only at" in run(f"show trail --account {'cd' * 16}").stderr
@@ -219,6 +330,7 @@ def test_commands_on_the_cluster_directory_are_audited_in_a_hash_chain():
         ("verify ca.pem --ca ca.pem", "no audit line was found"),
         ("verify ca.pem", "give --ca"),
         ("show nothing", "nothing cannot be read"),
+        ("show ca.pem --since yesterday", "--since 'yesterday': give a day"),
         ("show ca.pem --kind lock", "'lock' is unknown"),
         *((f"show ca.pem --account {x}", "record status") for x in ("xenia", "ab", "a" * 48)),
         ("export --data-dir .", "give the data_dir of a node"),

@@ -78,7 +78,7 @@ def test_a_renewed_certificate_keeps_the_node_identity_and_has_a_new_key(created
 
 def test_the_all_option_renews_every_node_and_the_operator(created, directory):
     assert run("renew", directory, "--all", "--days", 50).exit_code == 0
-    assert identity(directory / "operator", created[1]) == OperatorIdentity("operator")
+    assert identity(directory / "operator", created[1]) == OperatorIdentity("operator", "admin")
     listed = json.loads(run("list", directory, "-o", "json").stdout)["certificates"]
     days = {row["name"]: row["days_left"] for row in listed}
     assert days.pop("authority") > 3000

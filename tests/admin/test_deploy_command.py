@@ -147,6 +147,12 @@ def test_files_from_windows_change_nothing():
     assert {str(each) for each in planned(facts)} == {"up to date"}
 
 
+def test_only_a_new_machine_gets_the_withdrawals_because_a_running_one_may_have_more():
+    Path("vault/withdrawn.json").write_text('{"ada": 5}')
+    for facts, is_sent in ((new_machines(), True), (running_machines(), False)):
+        assert {"withdrawn.json" in str(each) for each in planned(facts)} == {is_sent}
+
+
 def test_a_machine_gets_only_its_own_secrets():
     secrets = [*Path().rglob("*key*"), *Path().rglob("*.package")]
     for seat, change in zip(SEATS, planned(new_machines()), strict=True):

@@ -225,7 +225,9 @@ def reissue(node_folder, *, hosts, days=398):
 def test_an_expired_certificate_is_reported(copy, monkeypatch):
     past = certificates.dt.timedelta(days=-2)
     real = certificates._validity
-    monkeypatch.setattr(certificates, "_validity", lambda days: tuple(t + past for t in real(days)))
+    monkeypatch.setattr(
+        certificates, "_validity", lambda days, **_: tuple(t + past for t in real(days))
+    )
     reissue(copy, hosts=["127.0.0.1"], days=1)
     said = diagnosed(copy, "certificate dates")
     assert "expired" in said

@@ -7,6 +7,7 @@ import datetime as dt
 import pytest
 from msgspec.structs import replace
 
+from cluster.levels import HIGHEST_LEVEL
 from cluster.transport.tcp import NO_TLS
 from node.monitoring.status_report import CertificateLine, HsmReport, SpaceReport
 from node.monitoring.verdict import Silent
@@ -14,6 +15,7 @@ from quorumvault_admin import https
 from quorumvault_admin.doctor.facts import Finding, Level
 from quorumvault_admin.doctor.gather_online import NodeFacts
 from quorumvault_admin.doctor.judge_online import judge
+from tests.support.node import five_reports
 from tests.support.node.five_reports import DCS, changed, failing, report, with_groups, with_peers
 
 NOW = dt.datetime(2026, 11, 28, 10, 30, tzinfo=dt.UTC)
@@ -33,7 +35,7 @@ def facts(node: int) -> NodeFacts:
         ops="",
         not_after=NOW + 300 * DAY,
         clock_ahead_s=0.0,
-        report=changed(told, groups=homes, certificates=[authority]),
+        report=changed(told, groups=homes, certificates=[authority], level=HIGHEST_LEVEL),
     )
 
 
@@ -67,7 +69,7 @@ def test_five_healthy_nodes_have_one_finding_per_check():
         *("cluster", "client listeners", "admin listeners", "ops listeners", "certificate dates"),
         *("authority dates", "clocks", "readiness", "versions", "cluster file", "peer links"),
         *("state hashes", "leaders", "disk room", "capacity", "HSMs", "configurations"),
-        *("shared settings", "backup", "alarms"),
+        *("shared settings", "withdrawals", "backup", "alarms"),
     ]
     assert text(findings, "cluster") == "healthy: 2 more nodes may fail; "
 
@@ -129,6 +131,18 @@ def test_tls_that_does_not_finish_leads_to_the_test_of_large_packets():
     reason = f"no answer within 4 s: {NO_TLS}"
     cut_off = saying(lambda told: with_peers(told, {1}, connected=False, last_error=reason))
     assert "PeerLinkDown.md, Large packets" in text(judge(cut_off, NOW), "link node 3 to 1")
+
+
+def test_the_eight_links_of_a_node_that_is_cut_off_are_one_finding():
+    told = {node: facts(node).report for node in DCS}
+    five_reports.cut_off(told, 3)
+    five_reports.cut(told, 1, 2)
+    findings = judge([replace(facts(node), report=told[node]) for node in DCS], NOW)
+    assert [each for each in wrong(findings) if "link" in each] == [
+        "links node 3",
+        "link node 1 to 2",
+    ]
+    assert "node 3 (paris) and node 1-2, 4-5 are down: no answer" in text(findings, "links node 3")
 
 
 def test_missing_ops_addresses_are_not_a_problem():
@@ -286,3 +300,14 @@ def test_shards_should_have_their_preferred_leader():
     away = led_by(4)
     away[0] = replace(away[0], report=changed(away[0].report, draining=True))
     assert "leaders" not in wrong(judge(away, NOW))
+
+
+@pytest.mark.parametrize(("level", "is_final"), [(5, True), (6, False)])
+def test_deletions_are_said_to_be_final_until_every_node_is_finalized(level, is_final):
+    nodes = [
+        replace(each, report=changed(each.report, level=level if each.node == 3 else 6))
+        for each in five()
+    ]
+    said = [each for each in judge(nodes, NOW) if each.check == "deletions"]
+    assert [each.level for each in said] == [Level.OK] * is_final
+    assert all("they are final" in x.found and "cluster finalize" in x.found for x in said)

@@ -9,6 +9,7 @@ import shutil
 import pytest
 from typer.testing import CliRunner
 
+from cluster.levels import HIGHEST_LEVEL, LEVELS
 from cluster.membership.cluster_file import ClusterFile, at_level, encode, load, replaced, save
 from node.config.cluster_updates import RunningClusterFile
 from quorumvault_admin import directory as cluster_directory
@@ -34,7 +35,7 @@ class Nodes(AdminServers):
         shutil.copy(folder / "operator.key", folder / "operator" / "key.pem")
         entries = tuple(self.entry(node, node) for node in NODES)
         self.first = changed(FOUNDING, cluster_id=CLUSTER, nodes=entries)
-        self.final = at_level(self.first, 5)
+        self.final = at_level(self.first, HIGHEST_LEVEL)
         self.files: dict[int, RunningClusterFile] = {}
         self.give(self.first, *NODES)
         save(folder / "cluster.json", self.first)
@@ -46,7 +47,7 @@ class Nodes(AdminServers):
         for node in nodes:
             self.files[node] = RunningClusterFile(cluster, self.folder / f"{node}.json", id)
             self.reports[node] = changed(
-                self.reports[node], level=cluster.level, levels=[1, 2, 3, 4, 5]
+                self.reports[node], level=cluster.level, levels=list(LEVELS)
             )
 
     def downgrade(self, node: int) -> None:
@@ -83,10 +84,12 @@ def nodes(tmp_path):
 
 
 def test_a_dry_run_and_a_second_run_change_nothing(nodes):
-    assert "nodes 1, 2, 3, 4, 5 would take it" in nodes.run("cluster finalize --dry-run")
+    said = nodes.run("cluster finalize --dry-run")
+    assert "nodes 1, 2, 3, 4, 5 would take it" in said
+    assert "deletions are final" in said
     assert nodes.state() == [nodes.first] * 6
-    assert "is at level 5" in nodes.run()
-    assert "already at level 5" in nodes.run()
+    assert f"is at level {HIGHEST_LEVEL}" in nodes.run()
+    assert f"already at level {HIGHEST_LEVEL}" in nodes.run()
     assert nodes.state() == [nodes.final] * 6
 
 
@@ -103,7 +106,12 @@ def test_an_interrupted_run_is_completed_by_the_next_run(nodes, monkeypatch, rea
         patch.setattr(finalize, "hand_out", dying)
         nodes.run()
     told = json.loads(nodes.run("cluster finalize -o json"))
-    assert told == {"level": 5, "dry_run": False, "changed": NODES[reached:], "away": []}
+    assert told == {
+        "level": HIGHEST_LEVEL,
+        "dry_run": False,
+        "changed": NODES[reached:],
+        "away": [],
+    }
     assert nodes.state() == [nodes.final] * 6
 
 
@@ -115,7 +123,7 @@ def test_nodes_that_are_away_or_too_old_are_named(nodes, interrupted):
     nodes.refuses(Exit.DEGRADED, r"node 2 \(dc2\) does not answer")
     nodes.start(2)
     nodes.downgrade(4)
-    nodes.refuses(Exit.DEGRADED, r"node 4 \(dc4\) runs a release without level 5")
+    nodes.refuses(Exit.DEGRADED, rf"node 4 \(dc4\) runs a release without level {HIGHEST_LEVEL}")
 
 
 def test_finalize_fails_if_no_node_answers(nodes):
@@ -124,7 +132,7 @@ def test_finalize_fails_if_no_node_answers(nodes):
 
 
 def test_a_node_that_falsely_claims_the_level_does_not_force_the_finalize(nodes):
-    nodes.reports[1] = changed(nodes.reports[1], level=5)
+    nodes.reports[1] = changed(nodes.reports[1], level=HIGHEST_LEVEL)
     nodes.downgrade(4)
     nodes.refuses(Exit.DEGRADED, "nothing was changed")
 
@@ -136,7 +144,7 @@ def test_once_one_node_has_the_new_level_all_capable_nodes_get_it(nodes):
     nodes.set("PUT /v1/cluster", problem(503, "disk", "cannot be written"), 4)
     with pytest.raises(Failure, match="not confirmed by nodes 4, 5"):
         nodes.run()
-    assert [each.level for each in nodes.state()] == [5, 5, 5, 5, 1, 1]
+    assert [each.level for each in nodes.state()] == [HIGHEST_LEVEL] * 4 + [1, 1]
 
 
 def test_an_outdated_directory_is_refused(nodes):
@@ -166,6 +174,6 @@ def test_the_newest_replacement_gets_the_level_too(nodes, words):
     nodes.add(6)
     after = replaced(nodes.first, 5, nodes.entry(6, 5))
     nodes.give(after, 1, 2, 3, 4, 6)
-    save(nodes.folder / "cluster.json", at_level(after, 5))
+    save(nodes.folder / "cluster.json", at_level(after, HIGHEST_LEVEL))
     nodes.run(words)
-    assert nodes.files[6].current == at_level(after, 5)
+    assert nodes.files[6].current == at_level(after, HIGHEST_LEVEL)

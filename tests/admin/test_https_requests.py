@@ -23,7 +23,7 @@ from cluster.transport import dial
 from node.monitoring.verdict import Silent
 from quorumvault_admin import debug_bundle, https
 from quorumvault_admin.client import ClusterNode
-from quorumvault_admin.https import HttpResponse, Rejected, get_all, request
+from quorumvault_admin.https import HttpResponse, PortClosed, Rejected, TlsRefused, get_all, request
 from quorumvault_engines.tls import new_context
 from tests.support.waiting import until
 
@@ -134,7 +134,7 @@ def test_a_refused_connection_is_an_error():
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
     found = ask(f"http://127.0.0.1:{port}/")
-    assert isinstance(found, Silent)
+    assert isinstance(found, PortClosed)
     assert found.reason == "Connection refused"
     assert isinstance(ask("ftp://127.0.0.1/"), Silent)
 
@@ -157,7 +157,7 @@ def test_only_an_end_after_the_handshake_may_mean_a_rejected_certificate(end, is
     """The listener speaks no TLS, so it ends an HTTPS request during the handshake."""
     with listening(end) as listener:
         found = ask(listener.url.replace("http", "https") if is_in_handshake else listener.url)
-    assert isinstance(found, Rejected)
+    assert type(found) is Rejected  # A proxy in front of a dead node does this too.
     assert found.bad_certificate != is_in_handshake
 
 
@@ -167,8 +167,23 @@ def test_a_certificate_of_an_unknown_authority_counts_as_bad():
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         pool.submit(lambda: server.wrap_socket(listener.accept()[0], server_side=True).close())
         found = ask(f"https://127.0.0.1:{listener.getsockname()[1]}/")
-    assert isinstance(found, Rejected)
+    assert isinstance(found, TlsRefused)
     assert found.bad_certificate
+
+
+def test_a_tls_alert_shows_that_the_listener_runs():
+    handshake_failure = bytes.fromhex("15030300020228")
+
+    def answer(listener):
+        with listener.accept()[0] as made:
+            made.recv(65536)
+            made.sendall(handshake_failure)
+            made.recv(1)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        pool.submit(answer, listener)
+        found = ask(f"https://127.0.0.1:{listener.getsockname()[1]}/")
+    assert isinstance(found, TlsRefused)
 
 
 def test_a_handshake_without_an_answer_has_its_own_type():
@@ -359,3 +374,22 @@ def test_the_search_for_secrets_is_linear():
     began = time.process_time()
     assert debug_bundle.suspicion(body) == ""
     assert time.process_time() - began < 1
+
+
+def test_a_kept_connection_carries_all_requests_until_it_is_closed():
+    ended = threading.Event()
+
+    def answer(made):
+        with contextlib.suppress(ConnectionResetError):
+            while made.send(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok") and made.recv(65536):
+                pass
+        ended.set()
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    with listening(answer) as listener:
+        with contextlib.closing(https.KeptConnection()) as kept:
+            bodies = [
+                request(context, listener.url, "GET", None, 30, kept=kept).body for _ in "123"
+            ]
+        assert ended.wait(30)
+    assert (bodies, len(listener.asked)) == ([b"ok"] * 3, 1)

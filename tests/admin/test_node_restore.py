@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import time
 from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,7 +16,7 @@ import pytest
 from cluster.membership.config import ClusterConfig
 from cluster.raft.boot import BootRefused
 from cluster.raft.hsm_stamp import encode_stamp
-from cluster.state_machine.endings import MOVED
+from cluster.state_machine.endings import ENTRY, HIDDEN, HIDDEN_KEY, MOVED
 from cluster.storage.data_dir import DataDir
 from hsm import HsmSettings, Pin, stamps
 from hsm.provisioning import with_token
@@ -28,7 +29,7 @@ from quorumvault_cli import terminal
 from tests.support import forked
 from tests.support.admin.lost_vault import ADA, BOB, cut, flip
 from tests.support.admin.vault_backup_kit import NOON
-from tests.support.cluster.record_kit import h
+from tests.support.cluster.record_kit import Registrant, h
 from tests.support.node.node_toml import SOFTHSM, node_toml
 
 pytestmark = pytest.mark.slow
@@ -344,6 +345,28 @@ def test_a_backup_stays_usable_after_its_authority_is_replaced_or_its_key_is_los
     lost.prepare()
     lost.enrol()
     assert lost.json(*lost.load)["states"] == ONE_DELETED
+
+
+def test_a_key_that_was_hidden_after_the_backup_is_restored_hidden_with_a_new_week(lost):
+    lost.backup()
+    key = Registrant("phone", record_id=ADA).id
+    for node in (1, 2):
+        entries = [ENTRY.pack(ADA, 2, HIDDEN) + HIDDEN_KEY.pack(key, 5000)]
+        lost.writer.ended(lost.repository, node, NOON + 3600, entries=entries)
+    began = int(time.time())
+    lost.prepare()
+    assert began <= lost.cluster.restored_at <= time.time()
+    lost.enrol()
+    assert lost.json(*lost.load)["states"] == ONE_DELETED
+
+
+def test_a_restore_by_a_clock_that_would_put_off_all_purges_is_refused(lost):
+    lost.backup()
+    lost.prepare()
+    lost.edit({"time": int(time.time()) + 2 * 86_400})
+    lost.refuses(8, "cluster restore' with --again", *lost.provision(), "--yes")
+    lost.edit({"time": int(time.time()) + 3600})
+    assert lost.enrol().exit_code == 0
 
 
 def list_a_move(lost):

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import json
+import os
 import signal
 import socket
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
+import jwt
 import pytest
 import trustme
 from typer.testing import CliRunner
@@ -29,6 +33,7 @@ from quorumvault_admin.probe.rounds import (
 from quorumvault_cli.exits import Exit, Failure
 from quorumvault_cli.probe import output
 from quorumvault_cli.program import app
+from quorumvault_engines.identifiers import is_probe
 from tests.support.name_server import name_server
 from tests.support.sdk.served_vault import skip_pauses
 from tests.support.waiting import wait_until
@@ -54,7 +59,7 @@ def prober(served, monkeypatch):
 
 
 @pytest.mark.slow
-def test_every_step_works_through_every_node_and_no_record_is_left(prober):
+def test_every_step_works_through_every_node_and_no_record_is_left(prober, caplog):
     done = prober.run("-o", "json")
     assert done.exit_code == Exit.OK
     told = json.loads(done.stdout)
@@ -65,8 +70,13 @@ def test_every_step_works_through_every_node_and_no_record_is_left(prober):
         assert all(0 < took < 6000 for took in node["ms"].values())
     guesses = prober.calls("POST", "/v1/attempts")
     assert {call.node for call in guesses if "/proof" not in call.path} == {1, 2, 3, 4, 5}
+    token = guesses[0].token.removeprefix("Bearer ")
+    assert is_probe("demo", told["account"], jwt.decode(token, options={"verify_signature": False}))
     assert len({attempt for attempt, _, _ in prober.vault.evaluated}) == 10
-    assert prober.vault.record.active is None
+    assert (prober.vault.active, prober.vault.hidden) == (None, None)
+    deletions = [(each.node, "final=true" in each.path) for each in prober.calls("DELETE", "/")]
+    assert deletions == [(node, True) for node in range(1, 6)]
+    assert "No second data center" not in caplog.text
 
 
 @pytest.mark.gate
@@ -251,6 +261,57 @@ def test_forever_ends_on_ctrl_c_with_a_summary_and_leaves_no_record(prober):
     assert running.returncode == Exit.OK
     assert talk == ""
     assert prober.vault.record.active is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("blocked", ["summary", "round"])
+def test_a_further_signal_ends_a_probe_whose_pipe_is_full(prober, blocked, number):
+    reader, writer = os.pipe()
+    filling = bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ))
+    if blocked == "round":
+        os.write(writer, filling)
+    argv = [sys.executable, "-m", "quorumvault_cli", "probe", "--forever", "--every", "3600"]
+    with subprocess.Popen(argv, stdout=writer, stderr=subprocess.PIPE) as running:
+
+        def has_ended() -> bool:
+            running.send_signal(number)
+            return running.returncode is not None
+
+        try:
+            if blocked == "summary":
+                assert b"5 of 5 nodes well" in os.read(reader, len(filling))
+                os.write(writer, filling)
+            wchan = Path(f"/proc/{running.pid}/wchan")
+            wait_until(lambda: blocked == "summary" or "pipe_write" in wchan.read_text())
+            wait_until(has_ended, "the probe ends")
+        finally:
+            running.kill()
+            os.close(reader)
+            os.close(writer)
+        assert (running.returncode, running.stderr.read()) == (Exit.OK, b"")
+    assert prober.vault.record.active is None
+
+
+def test_a_signal_that_reaches_another_thread_ends_the_wait_for_the_next_round(prober):
+    """When a suspended process goes on, the first thread that wakes gets its pending signal."""
+    main, rounds = threading.get_ident(), []
+
+    def take_signal() -> None:
+        wait_until(lambda: sys._current_frames()[main].f_code.co_name == "select")
+        signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+
+    async def waiting() -> None:
+        next_round = asyncio.get_running_loop().call_later(30, rounds.append, "began")
+        threading.Thread(target=take_signal).start()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            next_round.cancel()
+
+    one = Probe(load_connection(prober.path, None, None), "probe-test", 5.0, None)
+    assert asyncio.run(one.run_until_signal(waiting(), pytest.fail)) == signal.SIGTERM
+    assert rounds == []
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

@@ -16,8 +16,9 @@ import httpx
 import pytest
 from typer.testing import CliRunner
 
-from chaos.conformance.wire import problem
+from chaos.conformance.wire import Reply, problem
 from chaos.local.workers import has_ended
+from node.problems import Code, Problem
 from quorumvault.connection import load
 from quorumvault.errors import Denied
 from quorumvault_admin.probe.sign_in import SignIn, SignInStep
@@ -71,6 +72,14 @@ def test_only_an_unavailable_issuer_counts_as_a_refusal(served, connection, stat
     )
     result = asyncio.run(SignIn("app", lambda _: connection.token("test")).round(connection, 10))
     assert (result and (result.failed, result.check)) == (check and (SignInStep.TOKEN, check))
+
+
+@pytest.mark.parametrize(("named", "label"), [("aud", "aud"), ("a.leaked.token", "other")])
+def test_the_label_is_a_known_check_from_the_field_of_the_refusal(served, connection, named, label):
+    refusal = Reply(401, Problem(Code.TOKEN, "exp: any text", claim=named).body())
+    served.vault.interfere = lambda call, answer: answer() if call.path == "/v1/vault" else refusal
+    result = asyncio.run(SignIn("app", lambda _: connection.token("test")).round(connection, 10))
+    assert result.check == label
 
 
 def test_a_cached_token_keeps_showing_that_the_issuer_is_unavailable(served, connection):

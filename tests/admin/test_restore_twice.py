@@ -327,7 +327,20 @@ def test_a_cutoff_names_all_the_backups_that_are_needed_before_it(vault):
 def test_a_backup_that_may_have_been_running_at_the_cutoff_is_reported(vault):
     (warning,) = vault.prepare(*until(2.25))["warnings"]
     assert f"backup {NEWER} may have been running" in warning
-    assert f"--backup {OLDER}" in warning
+    assert f"--backup {OLDER}, which loses all later keys" in warning
+
+
+@pytest.mark.parametrize(
+    ("ended_h", "cutoff_h", "warns"),
+    [(2.001, 2.005, False), (2.1, 2.005, True), (2.9, 2.75, True), ("no time", 2.25, True)],
+)
+def test_a_backup_is_doubted_only_if_it_had_not_ended_at_the_cutoff(
+    vault, ended_h, cutoff_h, warns
+):
+    text = ended_h if isinstance(ended_h, str) else str(NOON + 3600 * ended_h)
+    (vault.storage / vault.repository.end_name(NEWER)).write_text(text)
+    warnings = vault.prepare(*until(cutoff_h))["warnings"]
+    assert ["may have been running" in each for each in warnings] == [True] * warns
 
 
 def test_a_cutoff_leaves_out_whole_lists_and_the_custodians_see_the_earlier_endings_too(vault):

@@ -164,9 +164,7 @@ def test_every_certificate_of_a_restored_vault_must_name_the_restore(directory):
         tls_files.check_identity(read_tls_files(directory, "nodes/1"), before, before.node(1))
 
 
-def test_a_stored_former_id_keeps_its_certificate_until_the_node_is_replaced(directory):
-    """Release 0.9.0 does not start without that certificate."""
-
+def test_a_stored_former_id_is_in_no_certificate_and_ends_with_the_next_replacement(directory):
     def uris(node):
         chain = read_tls_files(directory, f"nodes/{node}").chain
         ders = (each.public_bytes(Encoding.DER) for each in chain)
@@ -179,7 +177,7 @@ def test_a_stored_former_id_keeps_its_certificate_until_the_node_is_replaced(dir
     save_directory(directory, after, pytest.fail)
     take_rotation_steps(directory, *ROTATION_STEPS)
     tls_files.check_identity(read_tls_files(directory, "nodes/6"), after, entry)
-    assert uris(6) == [6, 3]
+    assert uris(6) == [6]
     assert not replace_node(directory, 6).node(7).known_as
     assert uris(7) == [7]
 

@@ -42,6 +42,7 @@ from quorumvault_admin.vault_backup.repository import Repository
 from quorumvault_cli.exits import Exit
 from tests.support.admin.admin_servers import CLUSTER, NO_HTTP, AdminServers, problem
 from tests.support.admin.vault_backup_kit import KEY, ROOMY, Writer, refusal_of, result_of, run
+from tests.support.backup.round_trips import counted
 
 pytestmark = pytest.mark.slow
 
@@ -206,6 +207,21 @@ def test_failing_nodes_are_skipped_and_leave_no_files(vault):
     assert vault.run(result_of)["node"] == 5
     (backup,) = vault.repository.backups()
     assert vault.repository.read_shard(KEY, backup.manifest, 0).ids() == [alice.record_id]
+    assert backup.not_before <= vault.repository.ended_at(backup.id) <= time.time()
+    vault.repository.remove_backup(backup.id)
+    assert [each for each in files(vault) if backup.id in each.parts] == []
+
+
+def test_a_days_backups_are_read_together_and_seldom(vault):
+    for _ in range(24):
+        vault.run(result_of)
+    with counted(fetch.__name__) as trips:
+        assert vault.run(result_of)["removed"]
+    with counted() as listing:
+        (found,) = result_of("backups", vault.repository.storage.folder, "--max-age", 1)["vaults"]
+    assert len(found["backups"]) == 24
+    costs = [(len(each.requests), each.in_a_row) for each in (trips, listing)]
+    assert costs == [(104, 27), (51, 8)]
 
 
 def test_without_a_quorum_only_a_named_node_gives_a_backup(vault):
@@ -411,6 +427,15 @@ def test_a_run_for_the_lists_accepts_the_keep_that_make_backup_always_passes(vau
         vault.run(result_of)
     assert vault.run(result_of, "--keep", 1, "--ended-only")["ended_nodes"] == [1, 2, 3, 4, 5]
     assert len(vault.repository.backups()) == 2
+
+
+@pytest.mark.parametrize("options", [[], ["--ended-only"], ["--service", "--once"]])
+def test_only_a_service_reports_as_one(vault, options):
+    """Otherwise `doctor` would warn that the backup service runs as the operator who typed it."""
+    vault.servers.set(f"POST {calls.Stored.PATH}", (200, {}))
+    assert vault.run(run, *options).exit_code == 0
+    reports = [call for _, call, _ in vault.servers.calls if calls.Stored.PATH in call]
+    assert {"once=1" in each for each in reports} == {"--service" not in options}
 
 
 def test_the_room_for_lists_grows_with_the_backups(vault, monkeypatch):

@@ -24,6 +24,7 @@ from tests.support.backup.phones import (
     PASSWORD,
     BackupUser,
     FlowVault,
+    lose_vault_during_new_key,
     restored,
     whole,
 )
@@ -124,7 +125,7 @@ def test_backups_are_off_until_enabled_and_no_server_is_contacted(user):
         phone.list,
         phone.verify,
         lambda: phone.restore(user.fresh("back")),
-        lambda: phone.disable(delete_copies=True),
+        lambda: phone.disable(delete_copies=True, no_other_device=True),
     ):
         with pytest.raises(errors.NotEnabled, match="off on this device"):
             call()
@@ -442,7 +443,7 @@ def test_with_digits_no_call_ever_contacts_the_vault(user, monkeypatch):
     new.new_key([user.data], digits=fresh, leaked=True)
     assert len(user.folders_in_use()) == 1
     assert user.phone("third", vault=unwanted).recover_with_digits(fresh).generation == 2
-    gone = new.disable(delete_copies=True)
+    gone = new.disable(delete_copies=True, no_other_device=True)
     assert (gone.record_deleted, gone.kept) == (False, ())
     assert user.folders_in_use() == []
     assert user.requests() == []
@@ -476,11 +477,13 @@ def test_digits_that_were_shown_can_be_abandoned(user):
 # ---------------------------------------------------------------- another lock
 
 
-def test_a_password_change_uploads_nothing_and_invalidates_the_old_password(user):
+def test_a_password_change_uploads_only_a_note_and_invalidates_the_old_password(user):
     phone = enabled(user)
     key, before = user.key(), objects(user)
     phone.change_password(OTHER_PASSWORD)
-    assert (user.key(), objects(user)) == (key, before)
+    after = objects(user)
+    del after[str(user.storage / Keys.of(key).folder / "registration")]
+    assert (user.key(), after) == (key, before)
     new = user.phone("new")
     with pytest.raises(vault_errors.WrongPassword):
         new.recover_with_password(PASSWORD)
@@ -545,9 +548,7 @@ def test_a_new_key_for_a_leaked_one_replaces_copies_password_and_old_key(user):
 def test_a_new_key_that_fails_leaves_the_old_one_and_resumes_later(user):
     phone = enabled(user)
     old = user.key()
-    user.vault.down = {1, 2, 3, 4, 5}
-    with pytest.raises(vault_errors.Unavailable):
-        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
+    lose_vault_during_new_key(user, phone)
     assert user.key() == old
     assert "old one is still valid" in phone.status().unfinished
     assert phone.create([user.data]).generation == 3
@@ -572,7 +573,7 @@ def test_a_new_key_must_be_protected_in_the_same_way_as_the_old_one(user, given)
 
 def test_the_password_of_another_device_is_not_overwritten(user):
     phone = enabled(user)
-    tablet = user.phone("tablet")
+    tablet = user.phone("tablet", storage=str(user.fresh("storage")))
     tablet.recover_with_password(PASSWORD)
     tablet.change_password(OTHER_PASSWORD)
     with pytest.raises(errors.AlreadyEnabled, match="another device"):
@@ -704,7 +705,7 @@ def test_concurrent_calls_on_one_profile_are_refused(user):
 def test_turning_off_deletes_record_and_key_and_the_copies_if_asked(user, delete_copies, left):
     phone = enabled(user)
     folders = user.key_folders()
-    gone = phone.disable(delete_copies=delete_copies, delete_vault_key=True)
+    gone = phone.disable(delete_copies=delete_copies, no_other_device=True, delete_vault_key=True)
     assert gone.record_deleted
     assert (gone.removed_objects > 0) is delete_copies
     assert gone.kept == (() if delete_copies else tuple(folders))
@@ -740,7 +741,7 @@ def test_a_lost_state_file_during_a_key_change_never_loses_the_valid_backup(user
         phone.new_key([user.data], password=PASSWORD, no_other_storage=True)
     assert phone.recover_with_password(OTHER_PASSWORD).unfinished is None
     phone.create([user.data])
-    assert [each.generation for each in phone.list()] == [4, 3, 2, 1]
+    assert [each.generation for each in phone.list()] == [3, 2, 1]
     assert restored(user.phone(), user.fresh("back")) == MESSAGES
     phone.new_key([user.data], password=PASSWORD, no_other_storage=True)
     assert restored(user.phone(), user.fresh("back")) == MESSAGES
@@ -808,9 +809,7 @@ def test_a_new_key_that_the_key_store_lost_is_generated_again(user):
 
     phone = user.phone("second", storage=str(user.fresh("storage")))
     phone.enable_with_password(PASSWORD)
-    user.vault.down = {1, 2, 3, 4, 5}
-    with pytest.raises(vault_errors.Unavailable):
-        phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
+    lose_vault_during_new_key(user, phone)
     (user.root / "second" / "key.next").unlink()
     user.vault.down = set()
     phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
@@ -834,7 +833,7 @@ def test_a_full_lifecycle_in_a_real_storage_leaves_nothing_there(request, user, 
     server = request.getfixturevalue(f"{kind}_server")
     name = uuid4().hex
     if kind == "s3":
-        options = {**s3_options(server), "session": None}
+        options = s3_options(server)
         where = {"storage": f"s3://phones/{name}", "storage_options": options}
     else:
         host = server.removeprefix("http://")
@@ -861,7 +860,7 @@ def test_a_full_lifecycle_in_a_real_storage_leaves_nothing_there(request, user, 
         third.recover_with_digits(without_a_digit(shown))
     assert third.recover_with_digits(shown).generation == 3
     assert third.forget(third.devices()[0].name).backups == 3
-    assert third.disable(delete_copies=True).removed_objects > 0
+    assert third.disable(delete_copies=True, no_other_device=True).removed_objects > 0
     fourth = start("fourth", vault=unwanted, **where)
     with pytest.raises(errors.NoBackup):
         fourth.recover_with_digits(shown)

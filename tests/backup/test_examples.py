@@ -77,11 +77,10 @@ def test_a_user_turns_backups_on_makes_them_nightly_and_gets_all_back_on_a_new_p
     assert (code, "on already" in said) == (8, True)
 
     (stage.data / "new.txt").write_bytes(b"today's")
-    asked = len(served.vault.calls)
-    code, said = stage.run("nightly", stage.profile, stage.data)
+    code, said = stage.run("nightly", "alice", stage.profile, stage.data)
     assert code == 0, said
     assert "Backup 2: 3 files" in said
-    assert len(served.vault.calls) == asked
+    assert "vault" not in said
 
     shutil.rmtree(stage.profile)  # the phone is lost
     served.vault.down = {2}  # with one data center
@@ -93,8 +92,9 @@ def test_a_user_turns_backups_on_makes_them_nightly_and_gets_all_back_on_a_new_p
     assert (target / "data" / "new.txt").read_bytes() == b"today's"
     for name, content in MESSAGES.items():
         assert (target / "data" / name).read_bytes() == content
-    code, said = stage.run("nightly", stage.profile, target / "data")
-    assert "Backup 3: 3 files" in said
+    served.vault.hide()
+    code, said = stage.run("nightly", "alice", stage.profile, target / "data")
+    assert (code, "Backup 3: 3 files" in said, "no longer has the key" in said) == (9, True, True)
 
 
 @pytest.mark.sample(1)
@@ -116,7 +116,7 @@ def test_with_digits_a_new_phone_asks_the_vault_nothing(stage, served):
 @pytest.mark.sample(1)
 def test_what_goes_wrong_is_reported_in_one_sentence(stage):
     account = ("alice", stage.storage, stage.profile)
-    assert stage.run("nightly", stage.profile, stage.data) == (0, "")  # backups are off
+    assert stage.run("nightly", "alice", stage.profile, stage.data) == (0, "")  # backups are off
     code, said = stage.run("new_phone", *account, stage.root / "back", typed=("x",))
     assert (code, "keeps no key" in said) == (6, True)
     there = (*account, stage.root / "back", "digits")

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import sys
+import unicodedata
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumvault.backup.paths import parse_path_text, path_text
+from quorumvault.backup.paths import parse_path_text, path_text, real_path
 
 COMPONENT = st.binary(min_size=1, max_size=40).filter(
     lambda name: b"/" not in name and b"\0" not in name and name not in {b".", b".."}
@@ -14,11 +17,11 @@ COMPONENT = st.binary(min_size=1, max_size=40).filter(
 
 
 @given(st.lists(COMPONENT, min_size=1, max_size=5).map(tuple))
-def test_what_is_shown_is_printable_and_names_the_same_file_when_typed_back(
+def test_what_is_shown_has_no_controls_and_names_the_same_file_when_typed_back(
     path: tuple[bytes, ...],
 ) -> None:
     text = path_text(path)
-    assert text.isprintable()
+    assert "Cc" not in map(unicodedata.category, text)
     assert text.encode()
     assert path in parse_path_text(text)
 
@@ -40,6 +43,29 @@ def test_text_is_shown_unchanged_and_other_bytes_are_escaped(
     path: tuple[bytes, ...], text: str
 ) -> None:
     assert path_text(path) == text
+
+
+def test_only_controls_separators_direction_overrides_and_the_backslash_are_escaped() -> None:
+    overrides = {"LRE", "RLE", "LRO", "RLO", "PDF", "LRI", "RLI", "FSI", "PDI"}
+    characters = [chr(each) for each in range(sys.maxunicode + 1) if not 0xD800 <= each < 0xE000]
+    escaped = {
+        each
+        for each in characters
+        if unicodedata.category(each) in {"Cc", "Zl", "Zp"}
+        or unicodedata.bidirectional(each) in overrides
+    }
+    assert all(path_text((each.encode(),)).startswith(r"\x") for each in escaped)
+    others = "".join(each for each in characters if each not in escaped and each != "\\")
+    assert path_text((others.encode(),)) == others
+
+
+@given(st.lists(st.text(min_size=1), min_size=1, max_size=3))
+def test_the_real_path_has_no_escapes(names: list[str]) -> None:
+    assert real_path(path_text(tuple(name.encode() for name in names))) == "/".join(names)
+
+
+def test_a_path_that_is_not_utf_8_keeps_all_its_escapes() -> None:
+    assert real_path(path_text((b"a\\b", b"caf\xe9"))) == r"a\\b/caf\xe9"
 
 
 def test_a_name_that_is_typed_as_it_stands_on_the_disk_is_found_too() -> None:

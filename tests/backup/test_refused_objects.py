@@ -123,7 +123,7 @@ def test_a_refused_manifest_stops_no_command_and_nothing_is_removed(home, server
         assert "HTTP 500" in notices(home.back_up(keep_days=0))["removal-blocked"]
     assert chunks <= set(home.storage.glob("*/chunks/*/*"))
     with pytest.raises(StorageUnreachable):
-        home.phone.disable(delete_copies=True)
+        home.phone.disable(delete_copies=True, no_other_device=True)
     server.end()
     device.restore(home.target, generation=1)
     assert files_in(home.target) == first

@@ -42,7 +42,7 @@ def test_each_later_login_excuses_one_guess_of_an_era(guesses_by_era, required):
 
 def test_every_node_must_have_the_release_of_each_acknowledged_proof():
     def found(trails):
-        told = audit.check(list(history_of([1])), {"alice": b"a"}, trails, [], 10, releases=True)
+        told = audit.check(list(history_of([1])), {"alice": b"a"}, trails, [], 10)
         return [each.sentence for each in told if "release" in each.sentence]
 
     release = Line(kind="key-released", id="0-0-2-1", record="61", version=2, shard=0, index=2)

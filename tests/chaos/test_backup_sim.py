@@ -123,6 +123,14 @@ def test_a_seed_stores_the_same_objects_at_the_same_times():
     assert stored() == stored()
 
 
+@pytest.mark.search
+def test_the_owner_follows_the_advice_for_a_source_that_has_the_name_of_an_earlier_one():
+    """In this seed, a copied device gets back a profile that names the original's folders."""
+    result = play(Plan(seed=9091, nights=16))
+    assert any("has the same name as the earlier source" in line for line in result.log)
+    assert not result.lost, "\n".join((*result.log, result.lost))
+
+
 @pytest.mark.parametrize("seed", [5, 4], ids=["digits", "password"])
 @pytest.mark.search
 def test_every_file_comes_back_during_fifty_nights(seed, monkeypatch):

@@ -20,9 +20,9 @@ DIGITS = "0123456789abcdef" * 4
 KEY = read_digits(DIGITS)
 
 
-def promised(promises, storage=CLOUD, device="phone", *, record_replaced=False):
+def promised(promises, storage=CLOUD, device="phone"):
     promise = Promise(b"id", 0, storage, KEY, device, device, {})
-    promises.add(promise, record_replaced=record_replaced)
+    promises.add(promise)
     return promise
 
 
@@ -59,13 +59,12 @@ def test_without_the_password_a_backup_is_still_due_for_its_digits_until_they_le
     assert promises.due(0) == []
 
 
-@pytest.mark.parametrize(("record_replaced", "due"), [(True, 0), (False, 2)])
-def test_a_backup_without_a_warning_promises_its_key_again(record_replaced, due):
+def test_a_complete_backup_promises_its_key_again():
     promises = Promises()
     promised(promises)
     promises.give_up_password([CLOUD], {KEY})
-    promised(promises, record_replaced=record_replaced)
-    assert len(promises.due(0)) == due
+    promised(promises)
+    assert len(promises.due(0)) == 2
 
 
 @pytest.fixture
@@ -103,7 +102,7 @@ def turn_off_without_a_record(home):
 
 
 def delete_the_last_copy_unasked(monkeypatch):
-    monkeypatch.setattr("quorumvault.backup.key.lock_state.KEY_LOST", frozenset())
+    monkeypatch.setattr(Backup, "disable", partialmethod(Backup.disable, give_up_key=True))
 
 
 def delete_the_record_unasked(monkeypatch):
@@ -120,7 +119,7 @@ def ask_nothing_about_other_storages(monkeypatch):
 
 
 def report_every_backup_as_complete(monkeypatch):
-    monkeypatch.setattr(household, "KEY_LOST", frozenset())
+    monkeypatch.setattr("quorumvault.backup.key.lock_state.assess", lambda *_, **__: "safe")
 
 
 FAULTS = {
@@ -156,7 +155,7 @@ def test_the_check_restores_the_files_from_a_disk_that_is_away(home):
 
 @pytest.mark.slow
 def test_a_seed_plays_the_same_nights_again():
-    first, second = (play(Plan(1, nights=4, several_storages=True)) for _ in range(2))
+    first, second = (play(Plan(1, nights=4, kind="several-storages")) for _ in range(2))
     assert not first.lost
     assert (first.commands, len(first.log)) == (second.commands, len(second.log))
 
@@ -165,7 +164,7 @@ def test_a_seed_plays_the_same_nights_again():
 @pytest.mark.gate
 @pytest.mark.parametrize("seed", range(1, 13))
 def test_no_backup_is_lost_during_thirty_nights(seed):
-    result = play(Plan(seed, nights=30, several_storages=True))
+    result = play(Plan(seed, nights=30, kind="several-storages"))
     assert not result.lost, "\n".join((*result.log, result.lost))
     assert result.commands["create"] >= 20
 
@@ -175,4 +174,4 @@ def test_no_backup_is_lost_during_thirty_nights(seed):
 @pytest.mark.parametrize("fault", FAULTS.values())
 def test_the_random_events_find_each_wrong_rule(fault, monkeypatch):
     fault(monkeypatch)
-    assert any(play(Plan(seed, nights=30, several_storages=True)).lost for seed in range(1, 13))
+    assert any(play(Plan(seed, nights=30, kind="several-storages")).lost for seed in range(1, 13))

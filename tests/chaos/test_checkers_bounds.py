@@ -79,7 +79,7 @@ def proof(story, answer, attempt, era, registration="new", **asked):
         (lambda: guessed(1), "active", 2, (), (1, 3)),
         (lambda: guessed(1).proved("0", 4), "active", 3, (), (2, 4)),
         (lambda: guessed(3), "locked", 0, ("",), (2, 6)),
-        (lambda: guessed(0).deleted(1, 3), "none", None, ("",), (2, 3)),
+        (lambda: guessed(0).deleted(1, 3, final=True), "none", None, ("",), (2, 3)),
     ],
     ids=["absent", "Register", "Activate", "Charge", "Prove", "Expire", "Delete"],
 )

@@ -53,8 +53,12 @@ async def test_a_phone_gives_up_only_if_a_quorum_was_running(tmp_path, down, out
             await phone._may_go_on("observe", refusal, began)
 
 
-@pytest.mark.parametrize("trouble", ["refused", "retryable", "garbage"])
-async def test_accounts_that_cannot_be_deleted_are_named_in_time(tmp_path, monkeypatch, trouble):
+@pytest.mark.parametrize(
+    ("trouble", "knows_final"), [("refused", True), ("retryable", True), ("garbage", False)]
+)
+async def test_accounts_are_deleted_finally_or_named_in_time(
+    tmp_path, monkeypatch, trouble, knows_final
+):
     deleted = []
 
     async def serve(request):
@@ -63,8 +67,10 @@ async def test_accounts_that_cannot_be_deleted_are_named_in_time(tmp_path, monke
         if account == "stuck":
             problem = {"code": "no-quorum", "retryable": trouble == "retryable"}
             return web.json_response([] if trouble == "garbage" else problem, status=503)
+        if "final" in request.query and not knows_final:
+            return web.json_response({"code": "malformed", "retryable": False}, status=400)
         if request.method == "DELETE":
-            deleted.append((account, request.query["era"]))
+            deleted.append((account, request.query_string))
         return web.json_response({"era": 7, "pending": None})
 
     crowd = Crowd(tmp_path, count=0, seed=0, shards=1, limit=10)
@@ -75,7 +81,8 @@ async def test_accounts_that_cannot_be_deleted_are_named_in_time(tmp_path, monke
         vault = Endpoints("vault", uuid.uuid4(), 10, urls, "app", "EdDSA", KEY, session)
         monkeypatch.setattr(Endpoints, "connect", lambda _: asyncio.sleep(0, vault))
         assert await crowd.delete_accounts() == ["stuck"]
-    assert (deleted, crowd.history.events) == ([("plain", "7")], [])
+    query = "era=7&final=true" if knows_final else "era=7"
+    assert (deleted, crowd.history.events) == ([("plain", query)], [])
 
 
 class Waiting(Phone):

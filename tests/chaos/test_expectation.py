@@ -46,7 +46,7 @@ def test_a_correct_run_is_not_reported() -> None:
     expect.attempted(name("b"), "unknown")
     expect.shown(LIMIT - 1, 1)
     expect.shown(LIMIT - 2, 1)
-    expect.released(b"key", "node 1")
+    expect.recovered(b"key", "node 1")
     assert broken(expect, shares("a", "b")) == []
     expect.proven()
     expect.shown(LIMIT, 2)
@@ -98,5 +98,5 @@ def test_an_older_era_and_a_wrong_key_are_noticed() -> None:
     expect = registered()
     expect.proven()
     expect.shown(None, 1)
-    expect.released(b"other", "node 1")
+    expect.recovered(b"other", "node 1")
     assert [each.partition(": ")[2][:2] for each in expect.broken] == ["I7", "I4"]

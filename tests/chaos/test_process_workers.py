@@ -19,5 +19,4 @@ def test_invalid_worker_counts_are_refused(text):
 
 def test_an_existing_workers_setting_is_replaced():
     config = "node_id = 1\nworkers=2 # cores\n[hsm]\n"
-    assert with_workers(config, 3) == "workers = 3\nnode_id = 1\n[hsm]\n"
-    assert with_workers(config, 1) == "node_id = 1\n[hsm]\n"
+    assert with_workers(config, 3) == "node_id = 1\nworkers=3 # cores\n[hsm]\n"

@@ -23,7 +23,7 @@ from cluster.state_machine.commands import Expire
 from cluster.types import EPOCH_SPAN
 from node.api import registrations
 from node.api.first_era import EraCheck
-from node.evaluation.messages import VouchedShare, decode_frame
+from node.evaluation.messages import VouchedShare
 from quorumvault_admin.restore.records import RestoreSource
 from quorumvault_engines._engines import Pairs
 from quorumvault_engines.encoding import b64u_encode
@@ -137,8 +137,9 @@ def kill(vault, *nodes):
         vault.kill(node)
 
 
-def run_0_9_0(vault, *nodes):
-    vault.old_links = frozenset(nodes)
+def do_not_vouch(vault, *nodes):
+    for node in nodes:
+        vault.own_host(node).vouch = lambda _record_id: None
 
 
 def silence(vault, *nodes):
@@ -167,7 +168,7 @@ def test_a_first_start_at_any_node_writes_nothing_to_the_log(vault, world):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", [kill, run_0_9_0, silence, slow_down, pull_hsm])
+@pytest.mark.parametrize("fault", [kill, do_not_vouch, silence, slow_down, pull_hsm])
 @pytest.mark.parametrize(("nodes", "barriers"), [((5,), 0), ((4, 5), 1)])
 def test_a_start_needs_a_barrier_if_two_nodes_do_not_vouch(vault, fault, nodes, barriers):
     vault = vault()
@@ -177,8 +178,8 @@ def test_a_start_needs_a_barrier_if_two_nodes_do_not_vouch(vault, fault, nodes, 
 
 @pytest.mark.parametrize(
     "fault",
-    [lambda v: kill(v, 4, 5), lambda v: run_0_9_0(v, 4, 5), Vault.enrol],
-    ids=["two dead nodes", "two nodes of 0.9.0", "a password change"],
+    [lambda v: kill(v, 4, 5), Vault.enrol],
+    ids=["two dead nodes", "a password change"],
 )
 def test_the_barrier_is_proposed_at_once_if_four_vouches_cannot_be_expected(vault, fault):
     vault = vault()
@@ -187,6 +188,24 @@ def test_the_barrier_is_proposed_at_once_if_four_vouches_cannot_be_expected(vaul
     vault.begin_start(1)
     vault.run(0.001)
     assert vault.barriers() == 1
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+def test_a_start_on_an_account_with_a_hidden_key_is_told_the_era_after_the_deletion(
+    vault, is_behind
+):
+    vault = vault()
+    if is_behind:
+        vault.starve(4, 5)
+    vault.enrol()
+    vault.note(3, "delete", "invoke", era=1)
+    assert vault.applied(3, vault.account.hide(1, vault.now // MS)).undo_until_ms
+    vault.note(3, "delete", "ok")
+    vault.run(0.5)
+    assert vault.vouching() == ({4, 5} if is_behind else set())
+    assert (vault.start_at(1), vault.barriers()) == (2, 1)
+    assert vault.applied(3, vault.account.register(2)).status == "done"
+    assert vault.applied(3, vault.account.activate(2)).status == "done"
 
 
 @pytest.mark.slow
@@ -200,23 +219,8 @@ def test_two_silent_or_slow_nodes_delay_a_start_no_more_than_with_a_barrier(vaul
         return (vault.now - began) / MS
 
     always = vault(delay_ms=delay_ms)
-    run_0_9_0(always, 1)
+    do_not_vouch(always, 1)
     assert wait_ms(vault(delay_ms=delay_ms)) <= 1.05 * wait_ms(always)
-
-
-def test_a_node_of_0_9_0_receives_no_vouch(vault, monkeypatch):
-    vault, receivers = vault(), set()
-    carry = vault.carry_service
-
-    def watched(a, b, frame):
-        if any(isinstance(each, VouchedShare) for each in decode_frame(frame)):
-            receivers.add(b.id)
-        return carry(a, b, frame)
-
-    monkeypatch.setattr(vault, "carry_service", watched)
-    run_0_9_0(vault, 5)
-    assert [vault.start_at(node) for node in (1, 5)] == [0, 0]
-    assert receivers == {1}
 
 
 def test_the_workers_of_the_shard_vouch(vault):

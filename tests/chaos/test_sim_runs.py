@@ -88,7 +88,7 @@ BEFORE_A_RELEASE = [
 
 @pytest.mark.parametrize("seed", [*SEEDS, *BEFORE_A_RELEASE])
 def test_a_random_run_breaks_no_rule(seed):
-    plan = draw(seed, Settings(workers=1, slow_devices=False))
+    plan = draw(seed, Settings(workers=1, slow_devices=False, undos=False))
     if seed in BROKE_A_RULE_ONCE:  # copies would change the timing that made the seed fail
         plan = replace(plan, copies=False)
     verdict = run_plan(plan)
@@ -128,7 +128,7 @@ def test_the_fixed_seeds_cover_every_kind_of_fault_and_operation():
     kinds = {kind(each.fault) for plan in plans for each in plan.faults}
     assert kinds == set(map(tag, KINDS)) - set(map(tag, NOT_SIMULATED))
     works = {job.work for plan in plans for job in plan.jobs}
-    assert works == {"enrol", *WORKS}
+    assert works == {"enrol", "erase", "undo", *WORKS}
 
 
 def failure(seeds, settings=SHORT):

@@ -1,5 +1,7 @@
 """Which histories count as an outage, and what the page makes of a timeline."""
 
+from itertools import combinations, product
+
 import pytest
 
 from chaos.history import Event, Seen
@@ -42,6 +44,20 @@ def timeline(dead=(), during=range(5, 12), others=()):
 )
 def test_an_outage_takes_three_nodes(dead, during, outages):
     assert describe_outages(timeline(dead, during)) == outages
+
+
+@pytest.mark.parametrize("failing", list(combinations(product(NODES, (0, 1)), 2)), ids=str)
+def test_reads_are_an_outage_only_if_three_nodes_fail_for_the_same_shard(failing):
+    """Node 5 is dead. If a link is cut, each of its ends fails for the shards of the other."""
+    history = []
+    for at_s, node, shard in product(range(8), NODES, (0, 1)):
+        fails = 2 <= at_s < 6 and (node == 5 or (node, shard) in failing)
+        history += request(10 * shard + node, node, at_s, "no-quorum" * fails, shard=shard)
+    period = {"begin_ns": 0, "end_ns": 8 * 10**9}
+    found = timeline_of(history, readers=range(20), one_shard_each=True, names={}, **period)
+    (first, shard), (second, other_shard) = failing
+    is_outage = shard == other_shard and 5 not in (first, second)
+    assert found.outages == (Span(2000, 6000),) * is_outage
 
 
 def test_a_lane_has_one_span_for_each_change():

@@ -93,7 +93,11 @@ def test_a_port_that_cannot_work_is_refused_with_its_cause(tmp_path):
 async def get():
     """Asks a server for two pages; returns the status, the text and the origin that may read it."""
     server = PageServer([PAGE, SECOND], 0)
-    answering = server.answering({"name": "demo"}, lambda account: f"token of {account}")
+
+    def sign(account, auth_time):
+        return f"token of {account}" + ("" if auth_time is None else f" since {auth_time:,}")
+
+    answering = server.answering({"name": "demo"}, sign)
     async with answering, aiohttp.ClientSession(server.url) as session:
 
         async def ask(path, headers):
@@ -139,6 +143,14 @@ async def test_no_other_host_gets_a_token(get, host):
 async def test_the_page_can_read_why_an_account_is_refused(get, query):
     status, text, reader = await get(f"/token{query}", {"Origin": PAGE})
     assert (status, "/token?account=ivan" in text, reader) == (400, True, PAGE)
+
+
+async def test_a_page_may_choose_the_time_of_the_sign_in(get):
+    path, headers = "/token?account=ivan&auth_time=", {"Origin": PAGE}
+    assert await get(f"{path}1000", headers) == (200, "token of ivan since 1,000", PAGE)
+    for wrong in ("", "-1", "1.5", "noon", "1800000000000"):
+        refused = 400, "Give auth_time in whole seconds since 1970.\n", PAGE
+        assert await get(path + wrong, headers) == refused
 
 
 async def test_the_terminal_names_a_refused_origin_once_and_cannot_be_flooded(get, capsys):

@@ -11,6 +11,7 @@ from chaos.conformance.wire import problem
 from quorumvault import errors
 from quorumvault_cli import record
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_cli.record import work
 from quorumvault_cli.vault_errors import exit_code
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.recoveries import serve
@@ -81,16 +82,29 @@ def test_in_text_only_the_key_is_on_stdout(shell):
 
 def test_a_weak_password_needs_an_option(shell):
     refusal = shell.run("register", password="123456")
-    assert (refusal.exit_code, shell.served.vault.record) == (Exit.USAGE, None)
-    assert "--allow-weak-password" in refusal.output
+    assert (refusal.exception.exit_code, shell.served.vault.record) == (Exit.USAGE, None)
+    assert "--allow-weak-password" in str(refusal.exception)
+    assert json.loads(refusal.stdout)["reason"] == "common"
     assert shell.run("register", "--allow-weak-password", password="123456").exit_code == 0
+
+
+def test_a_weak_password_that_is_typed_is_asked_for_again(shell, monkeypatch):
+    typed = ["1", "1", "right", "right", "qwertz", "qwertz", "a better one", "a better one"]
+    monkeypatch.setattr(work, "_read_password", lambda *_: None)
+    monkeypatch.setattr(work, "ask_secret", lambda _: typed.pop(0))
+    monkeypatch.setattr(work, "ask_guess", lambda _: "right")
+    assert "fewer than four characters" in " ".join(shell.run("register").stderr.split())
+    assert "most common ones" in " ".join(shell.run("change-password").stderr.split())
+    assert typed == []
+    monkeypatch.setattr(work, "ask_guess", lambda _: "a better one")
+    assert shell.run("recover").exit_code == 0
 
 
 def test_a_refused_password_does_not_abandon_the_interrupted_registration(shell):
     serve(shell.served.vault, put=lambda _: problem(503, "no-quorum", retry_after=600))
     assert isinstance(shell.run("register").exception.__cause__, errors.Unavailable)
     serve(shell.served.vault)
-    assert shell.run("register", "--abandon", password="123456").exit_code == Exit.USAGE
+    assert shell.code("register", "--abandon", password="123456") == Exit.USAGE
     assert isinstance(shell.run("register").exception.__cause__, errors.Unfinished)
     assert "is discarded" in shell.run("register", "--abandon", password="another").stderr
     assert shell.run("recover", password="another").exit_code == 0
@@ -99,6 +113,8 @@ def test_a_refused_password_does_not_abandon_the_interrupted_registration(shell)
 def test_a_second_registration_destroys_a_key_only_when_told_to(shell):
     first = json.loads(shell.run("register").stdout)["backup_key"]
     assert shell.code("register") == Exit.CONFLICT
+    advice = str(shell.run("register").exception)
+    assert advice.index("record recover") < advice.index("--replace")
     assert json.loads(shell.run("recover").stdout)["backup_key"] == first
     second = json.loads(shell.run("register", "--replace").stdout)["backup_key"]
     assert second != first

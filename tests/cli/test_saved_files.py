@@ -20,7 +20,7 @@ from hsm.errors import WordsWrong
 from node.config import node_toml as configuration
 from quorumvault import connection
 from quorumvault.backup.key import digits
-from quorumvault_admin.audit.sources import read_file
+from quorumvault_admin.audit.files import read_file
 from quorumvault_admin.client import AdminClient
 from quorumvault_admin.create import create_cluster
 from quorumvault_cli import hsm

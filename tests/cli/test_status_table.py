@@ -71,6 +71,11 @@ def test_the_level_line_follows_an_upgrade(upgraded, level, line):
     assert status_table.level_line(seen(told)) == line
 
 
+def test_the_level_line_says_that_deletions_are_final_until_the_vault_is_finalized():
+    told = {node: changed(each, level=5, levels=[5, 6]) for node, each in five().items()}
+    assert status_table.level_line(seen(told)).startswith("level: 5 (deletions are final); ")
+
+
 def test_a_row_has_the_details_of_a_status_report():
     told = five()
     told[1] = changed(told[1], certificates=CERTIFICATES, alarms=["odd"])

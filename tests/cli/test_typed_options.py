@@ -234,7 +234,7 @@ def test_a_pin_with_a_byte_order_mark_works_only_from_a_verbatim_file(tmp_path):
     init = ["--init-token", "--free", "--label", "t", "--so-pin", "5678", "--pin", "\ufeff1234"]
     conf = {"SOFTHSM2_CONF": str(tmp_path / "conf")}
     subprocess.run(["/usr/bin/softhsm2-util", *init], env=conf, check=True)
-    for name, code, says in (("pin", 6, b".verbatim"), ("pin.verbatim", 0, b"0 objects")):
+    for name, code, says in (("pin", 6, b"refused the PIN"), ("pin.verbatim", 0, b"0 objects")):
         Path(name).write_bytes("1234\r\n".encode("utf-8-sig"))
         command = f"hsm destroy --yes --module {SOFTHSM} --token-label t --pin-file {name}"
         done = process(command, **conf)

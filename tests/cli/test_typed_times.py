@@ -20,7 +20,7 @@ from quorumvault_engines.inputs.times import parse_time
 from quorumvault_engines.text import duration, period
 
 OPTIONS = {
-    "--before": audit._moment,
+    "--before": lambda text: audit._moment("--before", text),
     "--ended-until": lambda text: datetime.fromtimestamp(vault_restore._unix_time(text), UTC),
     "--at": lambda text: select(None, text, None).at,
 }

@@ -89,6 +89,18 @@ def test_a_command_says_which_options_it_does_not_use(served, routes):
     assert "--ca is ignored" in run(f"{line} {routes[0]} --ca {served.ca}")[1]
 
 
+@pytest.mark.slow
+def test_without_a_connection_file_only_backups_try_the_nfd_form(served, routes):
+    Path("password").write_text("cr\xe8me br\xfbl\xe9e under nine ferries", "utf-8")
+    options = f"{routes[1]} --token-file token --password-file password"
+    assert run(f"backup enable --profile first --storage copies {options}")[0] == 0
+    Path("password").write_text("cr\xe8me br\xfbl\xe9e under nine ferrier", "utf-8")
+    assert run(f"record recover {options}")[0] == Exit.DENIED
+    assert len(served.vault.record.attempts) == 1
+    assert run(f"backup recover --profile second --storage copies {options}")[0] == Exit.DENIED
+    assert len(served.vault.record.attempts) == 3
+
+
 def at(urls):
     return " ".join(f"--endpoint {url}" for url in urls)
 

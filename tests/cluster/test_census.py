@@ -11,11 +11,21 @@ from msgspec.msgpack import encode
 
 from chaos.sim.disk import SimStore
 from cluster import schema, state_hash
+from cluster.levels import FIRST_LEVEL, UNDO_LEVEL
 from cluster.ports import Batch
 from cluster.raft.boot import BootRefused, boot
+from cluster.state_machine.commands import MAX_TIME_MS
 from cluster.state_machine.endings import entry_of
+from cluster.state_machine.hidden_keys import QUEUED
 from cluster.state_machine.ledger import MAX_ROW_IDS, decode_row
-from cluster.state_machine.record import MAX_LIMIT, decode_record, no_records, state_of
+from cluster.state_machine.record import (
+    MAX_LIMIT,
+    HiddenRecord,
+    UndoneRecord,
+    decode_record,
+    no_records,
+    state_of,
+)
 from cluster.storage import census
 from cluster.storage.format import StoreDamagedError
 from cluster.storage.store import LmdbStore
@@ -36,9 +46,11 @@ RECORDS = [
     [1, MAX_COUNTER - 1, 3, None, PENDING, [], None, False],
     [2, 9, 3, ACTIVE, None, [A, B], None, False, [1, 2, 2], None],
     [2, 9, 3, ACTIVE, None, [], None, False, [0, 0, 0], ["tenant", bytes(16)]],
+    [3, 9, 4, None, PENDING, [], None, False, [ACTIVE, [A, B], [C, 2, bytes(64)], [1, 2, 2], 3, 7]],
+    [4, 9, 5, ACTIVE, None, [A, B], [C, 2, bytes(64)], False, [0, 0, 0], None, 3],
 ]
 ROWS = [[1, 2, ACTIVE[:4], [2, C, bytes(64)], [A, B]], [1, 2, None, None, []]]
-EDGES = (1, 3, 2**7, 2**8, 2**16, 2**32, EPOCH_SPAN, MAX_COUNTER)
+EDGES = (1, 3, 2**7, 2**8, 2**16, 2**32, EPOCH_SPAN, MAX_TIME_MS, MAX_COUNTER)
 OTHERS = [
     *(None, True, False, -1, 1.0, {}, A, B, C, [C, 2, bytes(64)], [2, C, bytes(64)]),
     *(edge + step for edge, step in product(EDGES, (-1, 0, 1))),
@@ -96,8 +108,22 @@ def census_of(rows):
     for record in records.values():
         states[state_of(record, LIMIT).state] += 1
     full = {key: each.era for key, each in records.items() if len(each.attempts) >= LIMIT}
-    ended = b"".join(entry_of(*each) for each in records.items())
-    return census.Census(len(rows), hash_of(rows), states, full, ended, len(packed(rows)))
+    hidden = sorted(
+        (each.hidden.deleted_ms, key) for key, each in records.items() if type(each) is HiddenRecord
+    )
+    order = [key for key, each in records.items() if type(each) is not HiddenRecord]
+    order += [key for _, key in hidden]
+    is_new = hidden or any(type(each) is UndoneRecord for each in records.values())
+    return census.Census(
+        count=len(rows),
+        hash=hash_of(rows),
+        states=states,
+        full=full,
+        ended=b"".join(entry_of(key, records[key]) for key in order),
+        size=len(packed(rows)),
+        hidden=b"".join(QUEUED.pack(*each) for each in hidden),
+        level=UNDO_LEVEL if is_new else FIRST_LEVEL,
+    )
 
 
 def unless_refused(function, *arguments):

@@ -68,7 +68,7 @@ def der(issued: Issued) -> bytes:
 
 def test_node_and_operator_certificates_are_distinguished(authority: Authority) -> None:
     assert peer_identity(der(node(authority, 4)), CLUSTER) == NodeIdentity(4)
-    assert peer_identity(der(operator(authority)), CLUSTER) == OperatorIdentity("ada")
+    assert peer_identity(der(operator(authority)), CLUSTER) == OperatorIdentity("ada", "admin")
 
 
 def test_a_certificate_of_another_cluster_has_no_identity(authority: Authority) -> None:

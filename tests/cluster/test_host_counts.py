@@ -8,11 +8,15 @@ import pytest
 
 from chaos.sim import Account, World
 from cluster.limits import SECOND
+from cluster.state_machine.commands import MOVE_MARK, Attributed, Owner, Register
+from cluster.state_machine.outbox import Asker
 from cluster.state_machine.record import no_records
 from quorumvault_engines.api import RecordState
 from tests.support.cluster.forger import Forger
 
 LIMIT = 3
+LATER = 2**46
+"""The time of a deletion whose purge is never due."""
 
 
 def report(world, node=2, shard=0):
@@ -75,6 +79,69 @@ def test_only_a_prompt_way_out_undoes_an_exhaustion(monkeypatch, way_out, state,
     assert [(each.exhaustions, each.exhaustions_undone) for each in found] == [(1, undone)] * 5
 
 
+def wrong_guesses(account):
+    return [account.charge(number) for number in range(LIMIT)]
+
+
+KEY_CHANGES = {
+    "a repeated deletion": (
+        lambda a: [a.hide(1, LATER), a.hide(1, LATER), a.hide(2, LATER)],
+        ["deleted"],
+        1,
+    ),
+    "a final deletion": (lambda a: [a.delete(1), a.delete(2)], ["deleted-finally"], 0),
+    "a hidden key is erased": (
+        lambda a: [a.hide(1, LATER), a.delete(2)],
+        ["deleted"],
+        0,
+    ),
+    "an exhausted key": (lambda a: [*wrong_guesses(a), a.hide(1, LATER)], ["deleted-finally"], 0),
+    "a stale deletion": (lambda a: [a.hide(0, LATER), a.delete(0)], [], 0),
+    "a login": (lambda a: [a.charge(0), a.prove(0)], [], 0),
+    "a replacement": (lambda a: [a.register(1), a.activate(1), a.activate(1)], ["replaced"], 0),
+    "a first key": (lambda a: [a.hide(1, LATER), a.register(2), a.activate(2)], ["deleted"], 0),
+    "a pending key": (
+        lambda a: [a.hide(1, LATER), a.register(2), a.hide(2, LATER)],
+        ["deleted"],
+        1,
+    ),
+    "an undo": (lambda a: [a.hide(1, LATER), a.undo(2), a.undo(2)], ["deleted", "undone"], 0),
+}
+"""The commands for an account with a key, what they count as, and the hidden keys afterwards."""
+
+
+def changes_by(commands, *, mark=None, is_test=False, asked=(1,)):
+    """Propose the commands at these nodes; return the world, and the changes that any reports."""
+    world = World(shards=1, limit=LIMIT, grace_s=3600.0).start()
+    account, reported = Account("user", shards=1).enrol(world, 1), []
+    for node in world.alive:
+        node.host.report_key_changes(lambda *change: reported.append(change))
+    for each in commands(account):
+        command = each
+        if not isinstance(each, Register):
+            command = Attributed(each, 1, Owner("app", bytes(16)), mark)
+            for node in asked:
+                world.nodes[node].host.expect(command, Asker("app", "", None, "", is_test))
+        for node in asked:
+            world.applied(node, command)
+    world.until(world.settled)
+    return world, reported
+
+
+@pytest.mark.parametrize("case", KEY_CHANGES)
+def test_the_node_that_was_asked_reports_what_has_really_happened_to_a_key(case):
+    commands, changes, hidden = KEY_CHANGES[case]
+    world, reported = changes_by(commands)
+    assert reported == [("app", each) for each in changes]
+    assert [report(world, node).hidden_keys for node in world.nodes] == [hidden] * 5
+
+
+@pytest.mark.parametrize("why", [{"mark": MOVE_MARK}, {"is_test": True}], ids=["move", "test"])
+def test_a_move_or_the_account_of_a_test_is_not_reported(why):
+    world, reported = changes_by(lambda account: [account.delete(1)], **why)
+    assert (report(world).states, reported) == (counted(none=1), [])
+
+
 def test_installing_a_snapshot_updates_the_record_counts(short_logs):
     world = World(shards=1, limit=100).start()
     away = next(node for node in world.alive if node.id != world.leader())
@@ -121,3 +188,10 @@ def test_charges_beyond_the_limit_are_reported_as_a_violation_without_the_accoun
     assert counters(world, 3).budget_violations == violations
     assert account.record_id.hex() not in attacker.alarms(3)
     assert ("the ledger of this node refused" in attacker.alarms(3)) is bool(violations)
+
+
+@pytest.mark.parametrize("case", KEY_CHANGES)
+def test_a_command_that_two_nodes_propose_in_one_millisecond_is_reported_once(case):
+    commands, changes, _ = KEY_CHANGES[case]
+    _, reported = changes_by(commands, asked=(1, 2))
+    assert reported == [("app", each) for each in changes]

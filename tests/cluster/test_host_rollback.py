@@ -4,10 +4,16 @@ import pytest
 
 from chaos.sim import CLUSTER, Account, SimStore, World
 from cluster.api import NotAShareServer
-from cluster.host.inbound import APPEND_RESPONSE, HEARTBEAT, HEARTBEAT_RESPONSE
 from cluster.raft.boot import BootRefused
 from cluster.raft.hsm_stamp import encode_stamp, enrolment
-from cluster.raft.messages import HostFrame, RaftMessages, encode_frame
+from cluster.raft.messages import (
+    APPEND_RESPONSE,
+    HEARTBEAT,
+    HEARTBEAT_RESPONSE,
+    HostFrame,
+    RaftMessages,
+    encode_frame,
+)
 from tests.support.engines.raft_cluster import wire_message
 
 

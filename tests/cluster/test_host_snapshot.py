@@ -452,7 +452,7 @@ def test_a_fetched_snapshot_is_installed_although_its_leader_is_gone(monkeypatch
         world.until(lambda: receiver.active(0) and receiver._stages[0].parsed is not None)
         stage = receiver._stages[0]
         for piece in stage.unwritten:
-            receiver._write(0, *piece)
+            receiver._write(0, *piece, stage.parsed.census.level)
         term = raft.status(0).term
         world.nodes[world.leader()].crash()
         world.until(lambda: raft.status(0).term > term)

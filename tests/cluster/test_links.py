@@ -290,7 +290,7 @@ async def test_a_peer_that_answers_as_another_node_gets_no_frame(
     assert 2 not in one.heard.up
 
 
-@pytest.mark.parametrize("offered", [(), (1,), (3, 2, 1), (6,)], ids=str)
+@pytest.mark.parametrize("offered", [(), (1,), (4, 3, 2, 1), (6,)], ids=str)
 async def test_a_peer_without_a_known_link_is_refused_and_the_log_names_the_step(
     mesh, caplog, offered
 ):
@@ -300,12 +300,11 @@ async def test_a_peer_without_a_known_link_is_refused_and_the_log_names_the_step
     with pytest.raises(aiohttp.WSServerHandshakeError, match=r"^400"):
         async with dialled(one, mesh.tls(2), protocols=protocols):
             pass
-    spoken = "quorumvault-link-5, quorumvault-link-4"
-    assert f"node 2 offers none of {spoken}: upgrade all nodes to 0.9.0" in caplog.text
+    assert "node 2 offers none of quorumvault-link-5: upgrade all nodes to 0.10.0" in caplog.text
 
 
 @pytest.mark.parametrize(
-    ("offered", "chosen"), [((4, 3, 2, 1), 4), ((6, 5, 4), 5)], ids=["0.9.0", "a later release"]
+    ("offered", "chosen"), [((5, 4), 5), ((6, 5), 5)], ids=["0.10.0", "a later release"]
 )
 async def test_a_peer_gets_the_newest_version_that_both_know(mesh, offered, chosen):
     one = mesh.node(1)
@@ -313,21 +312,6 @@ async def test_a_peer_gets_the_newest_version_that_both_know(mesh, offered, chos
     protocols = [f"quorumvault-link-{version}" for version in offered]
     async with dialled(one, mesh.tls(2), protocols=protocols) as websocket:
         assert websocket.protocol == f"quorumvault-link-{chosen}"
-
-
-async def test_the_version_follows_a_peer_that_goes_back_to_link_4(mesh, monkeypatch):
-    one, two = mesh.node(1), mesh.node(2)
-    assert one.links.version_of(2) == 4
-    await one.start()
-    await two.start()
-    await one.heard.wait_for(lambda: one.links.connected(2))
-    assert one.links.version_of(2) == 5
-    monkeypatch.setattr("cluster.transport.incoming.LINK_VERSIONS", ("quorumvault-link-4",))
-    two.links.cut(1, "it is downgraded")
-    await one.heard.wait_for(lambda: not one.links.connected(2))
-    assert one.links.version_of(2) == 4
-    await one.heard.wait_for(lambda: one.links.connected(2))
-    assert one.links.version_of(2) == 4
 
 
 # ---- hostile peers

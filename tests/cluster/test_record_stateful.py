@@ -23,6 +23,7 @@ from tests.support.cluster.record_kit import (
     charge,
     delete,
     expire,
+    hide,
 )
 from tests.support.cluster.record_watch import Watched
 
@@ -125,6 +126,18 @@ class OneAccount(RuleBasedStateMachine):
     def delete(self, offset):
         self.say(delete(self.era(offset)))
 
+    @rule(offset=OFFSETS)
+    def hide(self, offset):
+        self.say(hide(self.era(offset), len(self.watched.said)))
+
+    @rule(name=NAMES, offset=OFFSETS)
+    def undo(self, name, offset):
+        self.say(self.pick(name).undo(self.era(offset)))
+
+    @rule(name=NAMES, offset=OFFSETS)
+    def purge(self, name, offset):
+        self.say(self.pick(name).purge(self.era(offset)))
+
     @precondition(lambda self: self.watched.said)
     @rule(choices=st.lists(st.integers(0, 10**6), min_size=1, max_size=8))
     def replay(self, choices):
@@ -154,14 +167,15 @@ OneAccount.TestCase.settings = settings(
 test_any_history_of_one_account = OneAccount.TestCase
 
 
-def live(rng, watched):  # noqa: C901 - one arm for each thing that can be said
+def live(rng, watched):  # noqa: C901, PLR0912 - one arm for each thing that can be said
     """One step of a likely history: most commands match the present state, the others nearly do."""
     model = watched.model
     off = rng.choice([0, 0, 0, 0, 0, 0, 0, -1, -2, 1])
     attempt = rng.choice([*model.list * 4, *(att(n) for n in range(8))])
-    registration = (model.active or model.pending or {"id": watched.phones[-1].id})["id"]
+    known = model.active or (model.hidden and model.hidden["key"]) or model.pending
+    registration = known["id"] if known else watched.phones[-1].id
     phone = watched.phone_of(registration)
-    match rng.choices(range(10), [6, 8, 30, 14, 5, 3, 2, 22, 5, 4])[0]:
+    match rng.choices(range(13), [8, 10, 30, 14, 5, 3, 2, 22, 5, 4, 5, 10, 2])[0]:
         case 0:
             sealed = rng.choice([bytes(320), bytes(321)])
             watched.phones.append(Registrant(rng.choice("abc"), watched.era(off), sealed))
@@ -186,6 +200,12 @@ def live(rng, watched):  # noqa: C901 - one arm for each thing that can be said
             watched.come_back_by_snapshot()
         case 9:
             watched.behind = True
+        case 10:
+            watched.say(hide(watched.era(off), len(watched.said)))
+        case 11:
+            watched.say(phone.undo(watched.era(off)))
+        case 12:
+            watched.say(phone.purge(watched.era(off)))
         case _:
             pass
 
@@ -214,6 +234,9 @@ def test_random_histories_reach_every_outcome_and_keep_every_rule(first_seed):
         "Prove": {"done", "same", "superseded", "rejected"},
         "Expire": {"done", "same"},
         "Delete": {"done", "same", "stale"},
+        "Hide": {"done", "same", "stale"},
+        "Undo": {"done", "same", "conflict", "stale"},
+        "Purge": {"done", "same"},
     }
     assert set(seen) == {(kind, status) for kind, all_ in expected.items() for status in all_}
 

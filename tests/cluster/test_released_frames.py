@@ -50,4 +50,4 @@ def test_a_frame_with_every_item_has_the_bytes_that_a_release_sends(release):
     [(channel, payload)] = framing.frames(bytes.fromhex(released[release]["message"]))
     assert (channel, m.decode_frame(payload)) == (framing.HOST_CHANNEL, FRAME)
     assert as_sent()["message"] == released[release]["message"]
-    assert released[release]["link"] in framing.LINK_VERSIONS
+    assert (released[release]["link"] in framing.LINK_VERSIONS) == (release in since("0.10.0"))

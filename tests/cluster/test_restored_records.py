@@ -152,7 +152,7 @@ def test_an_absent_account_is_in_the_first_era():
     ],
 )
 def test_a_lock_or_deletion_after_the_backup_applies_to_the_restored_record(record, ending, state):
-    after = decode_record(encode_record(restored(LIFE, 3, ended(record, ending))))
+    after = decode_record(encode_record(restored(LIFE, 3, ended(record, ending, LIMIT))))
     assert state_of(after, LIMIT).state == state
 
 

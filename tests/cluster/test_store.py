@@ -231,10 +231,10 @@ def edit(path: Path, table: str, change) -> None:
 def test_a_newer_format_and_foreign_data_are_refused(tmp_path: Path) -> None:
     path = tmp_path / "store"
     LmdbStore.open(path, KEY).close()
-    row = b"quorumvault-store\0\x08"
+    row = b"quorumvault-store\0\x09"
     newer = Macs(KEY).mac("store", b"format", row) + row
     edit(path, "store", lambda txn: txn.put(b"format", newer))
-    with pytest.raises(StoreForeignError, match="has format 8: the vault was finalized at level 6"):
+    with pytest.raises(StoreForeignError, match="has format 9: the vault was finalized at level 7"):
         LmdbStore.open(path, KEY)
     foreign = tmp_path / "foreign"
     foreign.mkdir()

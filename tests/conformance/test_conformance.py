@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import runpy
 from functools import partial
-from importlib import import_module
 from typing import get_args
 
 import msgspec
@@ -18,27 +17,21 @@ from chaos.conformance.trial import Trial, ask_for_features
 from chaos.conformance.vault import HonestVault
 from cluster.transport.certificates import create_authority
 from tests.support import ROOT
-from tests.support.sdk import client_mistakes, released_client
+from tests.support.sdk import client_mistakes
+from tests.support.sdk.erring.client import ErringClient
 from tests.support.sdk.served_vault import skip_pauses
 
 BY_NAME = {each.name: each for each in SCENARIOS}
 FEATURES = contract.REQUIRED_FEATURES + contract.OPTIONAL_FEATURES
-NEED_SOCKETS = re.compile(
-    "status|other-opaque-key|(certificate|unsaved)-.*|token-renewal|oversized-answer"
-    "|slow-(answer|body)|overtaken-status|password-no-nfd-guess"
-    "|succession-(own-key|retired|ranges)"
-)
-PASS_NEEDS_REAL_TIME = ("slow-answer", "slow-body")
+NEED_REAL_TIME = ("slow-answer", "slow-body")
 """These verdicts depend on durations, so they run at full length, and only before a release."""
-FAILURE_NEEDS_REAL_TIME = (*PASS_NEEDS_REAL_TIME, "overtaken-status")
-"""A read that comes late gets a true answer there, so load can only hide a mistake."""
 
 
 class Sdk:
     """The example client, in this process and without Argon2."""
 
-    def __init__(self, example=ROOT / released_client.EXAMPLE) -> None:
-        self.perform = runpy.run_path(str(example))["perform"]
+    def __init__(self) -> None:
+        self.perform = runpy.run_path(str(ROOT / "docs/examples/conformance_client.py"))["perform"]
         names = self.perform.__globals__
         names["Vault"] = partial(names["Vault"], hazmat_identity_ksf=True)
 
@@ -62,53 +55,18 @@ def _no_pauses(monkeypatch):
     skip_pauses(monkeypatch)
 
 
-@pytest.fixture(scope="module")
-def released_folder(tmp_path_factory):
-    released_client.extract(folder := tmp_path_factory.mktemp("released"))
-    return folder
-
-
-@pytest.fixture
-def released(released_folder, monkeypatch):
-    """The client into which the mistakes are put."""
-    monkeypatch.syspath_prepend(released_folder)
-    import_module("released_sdk.served_vault").skip_pauses(monkeypatch)
-    return Sdk(released_folder / "released_sdk/conformance_client.py")
-
-
 def play(name, listeners, features=FEATURES, client=None):
     return Trial(BY_NAME[name], listeners, client or Sdk(), hazmat_identity_ksf=True).run(
         lambda: features
     )
 
 
-def case(name, value, for_release):
-    return pytest.param(value, id=name, marks=pytest.mark.search if name in for_release else ())
-
-
-def use_virtual_time(monkeypatch, listeners):
-    """Without sockets, a client with a mistake fails in the same way each time, and at once."""
-
-    async def call(account, flow, *_, **__):
-        previous = account._previous and listeners._previous.vault
-        helpers = import_module("released_sdk.client")
-        client = helpers.Client(
-            listeners.vault, account._store.path, pinned=True, previous=previous
-        )
-        client.has_keys = account.pool.signing_keys is not None
-        return helpers.PythonFlows(client).run(flow)
-
-    monkeypatch.setattr("released_sdk._io.account.Account.call", call)
-    serve = HonestVault.serve
-    monkeypatch.setattr(
-        HonestVault,
-        "serve",
-        lambda vault, *call: serve(vault, *call[:4], f"Bearer {vault.tokens[0]}"),
-    )
+def case(name, value):
+    return pytest.param(value, id=name, marks=pytest.mark.search if name in NEED_REAL_TIME else ())
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [case(name, name, PASS_NEEDS_REAL_TIME) for name in BY_NAME])
+@pytest.mark.parametrize("name", [case(name, name) for name in BY_NAME])
 @pytest.mark.sample(40)
 def test_the_sdk_passes(name, listeners):
     verdict = play(name, listeners)
@@ -116,28 +74,15 @@ def test_the_sdk_passes(name, listeners):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "row", [case(row[0], row, FAILURE_NEEDS_REAL_TIME) for row in client_mistakes.MISTAKES]
-)
+@pytest.mark.parametrize("row", [case(row[0], row) for row in client_mistakes.MISTAKES])
 @pytest.mark.sample(40)
-def test_a_client_with_a_known_mistake_fails_its_scenario(row, listeners, released, monkeypatch):
-    name, says, *edits = row
-    if not NEED_SOCKETS.fullmatch(name):
-        use_virtual_time(monkeypatch, listeners)
-        assert play(name, listeners, client=released).result == "passed"
-    for edit in edits:
-        client_mistakes.apply(monkeypatch, *edit)
-    verdict = play(name, listeners, client=released)
+def test_a_client_fails_a_scenario_only_with_its_mistake(row, listeners):
+    name, says, *mistakes = row
+    verdict = play(name, listeners, client=ErringClient())
+    assert verdict.result == "passed", "\n".join([verdict.mistake, *verdict.trace])
+    verdict = play(name, listeners, client=ErringClient(*mistakes))
     assert verdict.result == "failed", "\n".join(verdict.trace)
-    assert says in verdict.mistake
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("released")
-def test_every_known_mistake_applies(monkeypatch):
-    for edit in {edit for _, _, *edits in client_mistakes.MISTAKES for edit in edits}:
-        with monkeypatch.context() as patch:
-            client_mistakes.apply(patch, *edit)
+    assert says in verdict.mistake, "\n".join(verdict.trace)
 
 
 def test_the_sdk_declares_every_feature_and_each_has_a_scenario(listeners):

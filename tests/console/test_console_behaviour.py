@@ -21,10 +21,11 @@ LEAST_CONTRAST = 4.5
 MOST_STOPS = 60
 ALL_EVENTS = """async () => {
   const { nodes } = await (await fetch("state.json")).json();
-  const rows = document.querySelectorAll("#events li").length;
+  const count = ({ textContent }) => Number(/^(\\d+) changes within/.exec(textContent)?.[1] ?? 1);
+  const rows = [...document.querySelectorAll("#events .text")].reduce((n, x) => n + count(x), 0);
   return rows > 0 && rows === Math.min(500, nodes[0].view.status.events);
 }"""
-"""There is one row for each event of the node."""
+"""The rows stand for all events of the node."""
 FSYNC_MS, FSYNC_SHOWN = (0.4, 487.0), ("0.4 ms", "487 ms")
 STALE_MS = 8000
 DRAWN_FOR = """(width) => innerWidth === width && ["map", "traffic"].every((id) => {
@@ -299,11 +300,19 @@ def test_no_alarm_is_clipped(console: ConsolePage) -> None:
         assert row["y"] + row["height"] <= panel["y"] + panel["height"]
 
 
-def test_the_banner_says_that_the_vault_is_turning_calls_away(console: ConsolePage) -> None:
-    text = "the vault is turning calls away at node 2: CPU time is short"
-    alarms = [{"severity": "critical", "text": text, "runbook": "Overloaded"}]
+@pytest.mark.parametrize(
+    ("runbook", "word", "text"),
+    [
+        ("Overloaded", "Overloaded", "the vault is turning calls away at node 2"),
+        ("MassDeletion", "Mass deletion", "180 keys of tenant app were deleted or replaced"),
+    ],
+)
+def test_the_banner_names_an_urgent_alarm_that_does_not_degrade_the_vault(
+    console: ConsolePage, runbook: str, word: str, text: str
+) -> None:
+    alarms = [{"severity": "critical", "text": text, "runbook": runbook}]
     console.change_answers(
         lambda state: state.update(verdict="healthy", failures_tolerated=2, why=[], alarms=alarms)
     )
-    console.expect_verdict("Overloaded", "two more data centers may fail")
+    console.expect_verdict(word, "two more data centers may fail")
     expect(console.page.locator("#why")).to_have_text(text)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from node.console import files
-from node.monitoring import alarms, events, history
+from node.monitoring import alarms, events, history, removals
 from tests.support import ROOT
 from tests.support.console.console_page import ConsolePage, probe
 
@@ -49,17 +49,18 @@ def told(
     return [run, now, buckets]
 
 
-WELL, OUT, OLD = told(0, 0, 0), told(0, 7, 0), told()
+WELL, OUT, NEW = told(0, 0, 0), told(0, 7, 0), told()
 HISTORIES = {
     "five nodes": ([[WELL] * 5], {"attempts": 15, "outage": 0, "partial": 0}),
     "an outage": ([[OUT] * 5], {"outage": 7}),
     "one node is cut off": ([[OUT, *[WELL] * 4]], {"outage": 0}),
     "three are dead": ([[OUT, OUT, *[None] * 3]], {"attempts": 6, "outage": 7, "partial": 3}),
+    "one node is paused": ([[None, *[WELL] * 4]], {"outage": 0, "partial": 3, "shaded": 0}),
+    "most nodes are paused": ([[WELL, WELL, *[None] * 3]], {"shaded": 3}),
     "a node starts in an outage": ([[told(None, None, 0), *[OUT] * 4]], {"outage": 7}),
     "a clock is wrong": ([[told(0, 7, 0, now=NOW + 60), *[OUT] * 4]], {"outage": 7, "partial": 0}),
-    "two old nodes": ([[OUT, OUT, OUT, OLD, OLD]], {"attempts": 9, "outage": 7, "partial": 3}),
-    "old nodes may have served": ([[told(7), *[OLD] * 4]], {"outage": None}),
-    "nothing is known": ([[OLD] * 5], {"attempts": None, "exhaustions": None, "outage": None}),
+    "two have just started": ([[*[OUT] * 3, NEW, NEW]], {"attempts": 9, "outage": 7, "partial": 3}),
+    "nothing is known": ([[NEW] * 5], {"attempts": None, "exhaustions": None, "outage": None}),
     "a node dies": ([[WELL] * 5, [None, *[WELL] * 4]], {"attempts": 15, "partial": 0}),
     "a node restarts": ([[WELL] * 5, [told(None, run=2), *[WELL] * 4]], {"attempts": 16}),
     "nodes apply a last guess at different times": (
@@ -121,6 +122,12 @@ def test_every_runbook_that_an_alarm_names_exists() -> None:
         f"time() < {alarms.TICKET_DAYS} * 86400",
         f"time() < {alarms.PAGE_DAYS} * 86400",
         "quorumvault:accounts_lost:increase15m > 20 + 4 * max_over_time",
+        f"> {removals.ALWAYS_EXPLAINED} + {removals.PER_LOGIN} * sum by (vault, tenant, window)",
+        *(
+            f'{{window="{window}"}} > on (vault) group_left {removals.ALWAYS_EXPLAINED}'
+            f" + quorumvault:keys:median / {keys}\n"
+            for window, (_, keys) in removals.WINDOWS.items()
+        ),
     ],
 )
 def test_console_alarms_and_prometheus_alerts_use_the_same_threshold(rule: str) -> None:
@@ -139,3 +146,15 @@ def test_no_two_regions_have_the_same_name(console: ConsolePage) -> None:
     names = re.findall(r'- region "(.*)"', console.page.locator("body").aria_snapshot())
     assert "List of events" in names
     assert len(names) == len(set(names))
+
+
+def test_the_elections_of_one_minute_share_a_row(console: ConsolePage) -> None:
+    told = [(0, "peer-down"), (1, "leader"), (2, "alarm"), (3, "leader"), (70, "leader")]
+    newest_first = [
+        {"t": f"2026-01-01T00:0{at // 60}:{at % 60:02}Z", "kind": kind, "text": f"{kind} {at}"}
+        for at, kind in reversed(told)
+    ]
+    script = "async ([module, events]) => (await import(module)).foldElections(events)"
+    rows = console.page.evaluate(script, [f"{console.origin}/console/events.js", newest_first])
+    folded = "2 changes within a minute; the last: leader 3"
+    assert [each["text"] for each in rows] == ["leader 70", "alarm 2", folded, "peer-down 0"]

@@ -733,6 +733,13 @@ PeerSlow:
   fires:
     quorumvault_peer_rtt_seconds{$1,peer="4"}: "0.5x90"
     at 30m: ['{$1,peer="4",to="node 4"}']
+  a node that is short of CPU time explains only its own links:
+    quorumvault_cpu_wait_ratio{$2}: "0.9x90"
+    quorumvault_loop_late_max_seconds{$2}: "0.6x90"
+    quorumvault_peer_rtt_seconds{$1,peer="2"}: "0.5x90"
+    quorumvault_peer_rtt_seconds{$2,peer="1"}: "0.5x90"
+    quorumvault_peer_rtt_seconds{$1,peer="4"}: "0.5x90"
+    at 30m: ['{$1,peer="4",to="node 4"}']
   only the slow site is named:
     quorumvault_stepping{$1}: "1x90"
     quorumvault_stepping{$2}: "1x90"
@@ -1116,6 +1123,44 @@ NodeAlarm:
     at 30m: ['{$1}']
     at 60m: []
 
+MassDeletion:
+  fires:
+    quorumvault_tenant_recent_removals{$1,tenant="app",window="20m"}: "0x9 90x19 0x200"
+    quorumvault_tenant_recent_removals{$2,tenant="app",window="20m"}: "0x9 90x19 0x200"
+    quorumvault_tenant_recent_logins{$1,tenant="app",window="20m"}: "200x230"
+    quorumvault_records{$1,shard="1",state="active"}: "200x9 20x220"
+    at 10m: ['{tenant="app"}']
+  near miss:
+    quorumvault_tenant_recent_removals{$1,tenant="app",window="20m"}: "30x230"
+    quorumvault_tenant_recent_logins{$1,tenant="app",window="20m"}: "0x230"
+    quorumvault_records{$1,shard="1",state="active"}: "200x230"
+    at 30m: []
+  clears:
+    quorumvault_tenant_recent_removals{$1,tenant="app",window="20m"}: "0x9 180x19 0x200"
+    quorumvault_tenant_recent_logins{$1,tenant="app",window="20m"}: "0x230"
+    at 185m: ['{tenant="app"}']
+    at 192m: []
+  the only scrape of a node that has just started already has the deletions:
+    quorumvault_tenant_recent_removals{$1,tenant="app",window="20m"}: "_x10 180 stale"
+    quorumvault_tenant_recent_logins{$1,tenant="app",window="20m"}: "_x10 0 stale"
+    at 10m: ['{tenant="app"}']
+    at 150m: ['{tenant="app"}']
+  a small tenant shares the vault with a large one:
+    quorumvault_tenant_recent_removals{$1,tenant="app",window="20m"}: "180x30"
+    quorumvault_tenant_recent_logins{$1,tenant="app",window="20m"}: "2x30"
+    quorumvault_tenant_recent_removals{$1,tenant="large",window="20m"}: "700x30"
+    quorumvault_tenant_recent_logins{$1,tenant="large",window="20m"}: "1000x30"
+    quorumvault_records{$1,shard="1",state="active"}: "15000000x30"
+    at 1m: ['{tenant="app"}']
+  a slow program changes passwords, and logs in for each:
+    quorumvault_tenant_recent_removals{$1,tenant="app",window="20m"}: "0+1x20 20x70"
+    quorumvault_tenant_recent_logins{$1,tenant="app",window="20m"}: "0+1x20 20x70"
+    quorumvault_tenant_recent_removals{$1,tenant="app",window="3h"}: "0+1x90"
+    quorumvault_tenant_recent_logins{$1,tenant="app",window="3h"}: "0+1x90"
+    quorumvault_records{$1,shard="1",state="active"}: "1000x90"
+    at 32m: []
+    at 33m: ['{tenant="app"}']
+
 LockoutSpike:
   a node catches up:
     quorumvault_lockouts_total{$1}: "0+1x90"
@@ -1373,6 +1418,27 @@ ListenerFull:
     quorumvault_connections_cut_total{$1,listener="client",reason="room"}: "0+60x30 1800x60"
     at 30m: ['{$1,listener="client"}']
     at 60m: []
+
+CpuShort:
+  fires:
+    quorumvault_cpu_wait_ratio{$1}: "0.01x20 0.9x70"
+    quorumvault_loop_late_max_seconds{$1}: "0.01x20 0.6x70"
+    at 25m: ['{$1}']
+  near miss:
+    quorumvault_cpu_wait_ratio{$1}: "0.9x90"
+    quorumvault_loop_late_max_seconds{$1}: "0.1x90"
+    quorumvault_cpu_wait_ratio{$2}: "0.1x90"
+    quorumvault_loop_late_max_seconds{$2}: "1x90"
+    at 30m: []
+  a burst:
+    quorumvault_cpu_wait_ratio{$1}: "0.01x20 0.9 0.9 0.01x60"
+    quorumvault_loop_late_max_seconds{$1}: "0.01x20 1 1 0.01x60"
+    at 24m: []
+  clears:
+    quorumvault_cpu_wait_ratio{$1}: "0.9x30 0.01x60"
+    quorumvault_loop_late_max_seconds{$1}: "0.6x30 0.01x60"
+    at 36m: ['{$1}']
+    at 40m: []
 
 EventLoopSlow:
   fires:

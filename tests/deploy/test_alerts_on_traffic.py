@@ -138,6 +138,47 @@ def test_an_outage_of_a_large_vault_pages_in_eleven_minutes_with_hardly_a_histor
     assert page.minutes.stop == NOON + HOUR
 
 
+ACCIDENTS = {
+    "180 of 200 at once": (Users(200, 0.02), 180, 1),
+    "1 % of 10,000 in ten minutes": (SIZES["tiny"], 10, 10),
+    "0.1 % of a million in a quarter of an hour": (SIZES["small"], 67, 15),
+    "0.3 % of 15 million in an hour": (SIZES["large"], 750, HOUR),
+}
+"""The users, and how many keys are removed in each of how many minutes."""
+
+
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("version", PROMTOOLS)
+@pytest.mark.parametrize("before", [0, HOUR], ids=["at the start", "later"])
+@pytest.mark.parametrize("accident", ACCIDENTS)
+def test_a_mass_deletion_pages_in_five_minutes_and_for_three_hours(
+    pages, accident, before, version
+):
+    users, removes, length = ACCIDENTS[accident]
+    minutes = range(NOON - before, NOON + 5 * HOUR)
+    (page,) = pages(users, [during(NOON, length, removes=removes)], minutes, version)
+    assert (page.alert, page.tenant) == ("MassDeletion", "app")
+    assert NOON <= page.minutes.start < NOON + 5
+    assert NOON + 170 <= page.minutes.stop < minutes.stop
+
+
+def test_a_nightly_job_pages_on_its_first_night_and_when_it_goes_wrong(pages):
+    nights = {2 * HOUR: 110, DAY + 2 * HOUR + 20: 130, 2 * DAY + 2 * HOUR: 500}
+    jobs = [during(start, 5, removes=removes) for start, removes in nights.items()]
+    found = pages(SIZES["small"], jobs, range(0, 2 * DAY + 3 * HOUR, 2))
+    assert [(x.alert, x.minutes.start // DAY) for x in found] == [
+        ("MassDeletion", 0),
+        ("MassDeletion", 2),
+    ]
+
+
+def test_a_nightly_job_whose_deletions_were_undone_pages_again(pages):
+    jobs = [during(start, 5, removes=110) for start in (2 * HOUR, DAY + 2 * HOUR)]
+    undo = during(8 * HOUR, 10, undoes=55)
+    found = pages(SIZES["small"], [*jobs, undo], range(0, DAY + 3 * HOUR, 2))
+    assert [x.minutes.start // DAY for x in found] == [0, 1]
+
+
 @pytest.mark.search
 @pytest.mark.parametrize("seed", range(3))
 def test_a_small_tenant_that_loses_44_keys_an_hour_pages_within_the_hour_and_stays(pages, seed):

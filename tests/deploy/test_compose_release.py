@@ -62,7 +62,7 @@ def test_a_stack_of_0_1_keeps_its_keys_and_a_pin_that_only_its_node_has(stack):
     stack.must("up")
     kept(stack)
     assert "still at level 1. 'make finalize'" in stack.must("roll", SEATS="1")
-    assert "The vault is at level 5" in stack.must("finalize")
+    assert "The vault is at level 6" in stack.must("finalize")
     kept(stack)
 
 

@@ -24,7 +24,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(5400)]
 
-(README,) = [each for each in blocks("README.md")["Break it"] if "docker compose" in each]
+(README,) = blocks("README.md")["With only Docker"]
 UP, DRILL, KILL, SAVE_REPORT = README.splitlines()
 _, BREAK, LOSE = blocks("docs/operate/containers.md")["Break it"]
 SITE, CREATE = blocks("docs/operate/site.md"), blocks("docs/operate/create.md")

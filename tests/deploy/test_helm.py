@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from chaos.local.cluster import softhsm_module
 from cluster.membership.cluster_file import NodeEntry
+from node import withdrawals
 from quorumvault.storage import ssh_login
 from quorumvault_admin.create import create_cluster
 from quorumvault_admin.site import tenant_tables
@@ -263,6 +264,21 @@ def test_the_sample_for_a_new_site_chooses_a_real_hsm(site):
     assert "/var/lib/quorumvault-token" not in rendered
 
 
+@pytest.mark.parametrize("section", [{}, {"hsm": {"tokenLabel": "vault"}}])
+def test_a_new_site_must_choose_its_hsm_and_an_upgrade_keeps_softhsm(tmp_path, section):
+    site = Site(tmp_path)
+    values = yaml.safe_load((tmp_path / "site.yaml").read_text())
+    del values["hsm"]
+    (tmp_path / "site.yaml").write_text(yaml.safe_dump(values | section))
+    done = site.helm("template")
+    assert (done.returncode, "hsm.softhsm is not set" in done.stderr) == (1, True), done.stderr
+    upgraded = site.render("maintenance=true", "--is-upgrade")
+    assert upgraded == site.render("maintenance=true,hsm.softhsm=true")
+    claims = upgraded[NODE]["spec"]["volumeClaimTemplates"]
+    assert [each["metadata"]["name"] for each in claims] == ["data", "token"]
+    assert "Deployment/vault-probe" in site.render(f"{SERVICES},node.enabled=false")
+
+
 @pytest.mark.parametrize("options", [(), ("--is-upgrade",)])
 def test_a_pod_in_maintenance_is_not_ready_by_the_page_but_ends_helms_wait_by_default(
     site, options
@@ -349,3 +365,17 @@ def test_the_rendered_commands_validate_provision_and_run_a_node(site, monkeypat
     saved.write_text("a newer revision")
     subprocess.run(site.argv(container, "true"), check=True)
     assert saved.read_text() == "a newer revision"
+
+
+def test_only_a_new_node_takes_the_withdrawals_of_the_chart(tmp_path):
+    site = Site(tmp_path)
+    (given := tmp_path / "withdrawn.json").write_text('{"ada": 5}')
+    objects = site.render("workers=1", rf"--set-file=files.withdrawn\.json={given}")
+    start = site.argv(site.mount(objects, NODE), "true")
+    home = Path(site.local("/var/lib/quorumvault"))
+    subprocess.run(start, check=True)
+    assert withdrawals.read(home) == {"ada": 5}
+    (home / "data").mkdir()
+    withdrawals.add(home, {"bob": 6})
+    subprocess.run(start, check=True)
+    assert withdrawals.read(home) == {"ada": 5, "bob": 6}

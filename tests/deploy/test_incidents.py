@@ -54,6 +54,13 @@ def on_call(stack):
     return person
 
 
+def test_a_running_prometheus_gets_the_rules_of_a_new_release(stack):
+    rules = stack.deploy / "prometheus/rules.yml"
+    rules.write_text(rules.read_text().replace("MassDeletion.md", "MassDeletion.md#meaning"))
+    stack.must("up", MONITORING="yes")
+    wait_until(lambda: "MassDeletion.md#meaning" in OnCall(stack).rules(), "the changed rule")
+
+
 @pytest.mark.parametrize("name", [*IN_THE_GATE, *IN_THE_SEARCH])
 def test_an_incident_is_reported_with_its_cause_and_its_repair_works(stack, on_call, name):
     incident = INCIDENTS[name]

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import zipfile
 
@@ -35,6 +36,42 @@ def test_a_release_without_a_key_is_refused_before_the_build(key):
     assert done.stderr == f"'{key}' is not an SSH key: run 'make release KEY=FILE'\n"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("version", "has_target", "step"),
+    [("1.99.0", True, "rustup update"), ("1.100.1", False, "rustup target add")],
+)
+@pytest.mark.parametrize(
+    "command", ["release", "-C clients package-android", "-C clients package-apple"]
+)
+def test_a_release_is_never_compiled_with_an_older_rust(
+    tmp_path, command, version, has_target, step
+):
+    library = tmp_path if has_target else tmp_path / "missing"
+    programs = {
+        "rustc": f'[ "$1" = --version ] && echo "rustc {version} (a b)" || echo {library}',
+        "micromamba": "true",
+        "cargo": f"touch {tmp_path}/compiled; false",
+    }
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    for folder in ("copy", "tools/apple/bin"):
+        (tmp_path / folder).mkdir(parents=True)
+    files = "Makefile Cargo.toml clients deploy"
+    shell(f"git ls-files {files} | tar -cT - | tar -xC {tmp_path}/copy", ROOT)
+    shell("ssh-keygen -q -t ed25519 -N '' -f key", tmp_path)
+    output = shell(
+        f"! make {command} KEY={tmp_path}/key 2>&1",
+        tmp_path / "copy",
+        PATH=f"{tmp_path}:{os.environ['PATH']}",
+        ANDROID_NDK_HOME=str(tmp_path),
+        QUORUMVAULT_TOOLS=str(tmp_path / "tools"),
+    )
+    assert re.search(rf"Rust {version} .*: run '{step}.*, then run this again", output)
+    assert not (tmp_path / "compiled").exists()
+
+
 @pytest.mark.platform
 @pytest.mark.timeout(7200)
 def test_a_release_is_signed_and_a_build_in_another_folder_gives_the_same_bytes(tmp_path):
@@ -44,7 +81,8 @@ def test_a_release_is_signed_and_a_build_in_another_folder_gives_the_same_bytes(
 
     first, second = tmp_path / "first", tmp_path / "another/folder"
     shell(f"git clone -q . {first}; umask 077; git clone -q . {second}", ROOT)
-    shell(steps("Build").replace("-t ed25519", "-t ed25519 -N ''"), first)
+    build = steps("Build").replace("-t ed25519", "-t ed25519 -N ''")
+    shell(build, first, QUORUMVAULT_OLDER_RUST="yes")
     verdict = shell("python3 -m tools.runs.record", first)
     assert "passed the gate" in verdict
     assert (first / "dist/release-gate.txt").read_text() == verdict

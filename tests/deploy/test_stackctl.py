@@ -90,12 +90,14 @@ def test_a_vault_may_change_its_witness_and_when_stopped_its_ports():
 
 @pytest.mark.parametrize("key", PERMANENT)
 def test_a_vault_keeps_what_its_cluster_file_has_and_another_value_needs_a_new_vault(key):
-    file = {"cluster_id": "x", "name": "mine", "grace_s": 5, "limit": 3, "shards": 2}
+    file = {"cluster_id": "x", "name": "mine", "grace_s": 5, "limit": 3, "shards": 2, "undo_s": 9}
     file["nodes"] = [{"id": 1, "seat": 1, "peer": "10.9.0.11:7443"}]
     files = {"complete": b"", "cluster/cluster.json": json.dumps(file).encode()}
     content = volumes.Content({f"{volumes.CEREMONY}/{name}": files[name] for name in files})
     has = Settings(**content.cluster.permanent)
-    assert has == Settings(net="10.9", cluster_name="mine", grace_s="5", limit="3", shards="2")
+    assert has == Settings(
+        net="10.9", cluster_name="mine", grace_s="5", limit="3", shards="2", undo_s="9"
+    )
     name, default = VARIABLES[key].name, getattr(Settings(), key)
     with pytest.raises(StackError, match=f"{name} is {default}, but the vault has .* 'make down'"):
         check_change(has, merge(has, {name: default}), running=False)

@@ -32,3 +32,15 @@ def test_every_command_is_a_target_of_make(workflow):
 def test_each_part_of_the_gate_has_a_weekly_job():
     jobs = yaml.safe_load((ROOT / ".github/workflows/scheduled.yml").read_text())["jobs"]
     assert jobs["weekly"]["strategy"]["matrix"]["part"] == [*(x.name for x in GATE), "platforms"]
+
+
+@pytest.mark.parametrize(
+    ("job", "script"),
+    [("android", "kotlin/android/build-libraries.sh"), ("apple", "swift/build-xcframework.sh")],
+)
+def test_a_release_job_adds_the_targets_that_it_compiles_for(job, script):
+    builds = re.findall(r"(?m)^build \S+ (.*)", (ROOT / "clients" / script).read_text())
+    needed = {each for each in " ".join(builds).split() if not each[-1].isdigit()}
+    steps = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"][job]
+    (added,) = re.findall(r"rustup toolchain install .*? --target (\S+)", str(steps))
+    assert set(added.split(",")) == needed

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from quorumvault._protocol.core import password_forms
+from quorumvault._values.core import password_forms
 from quorumvault.backup.key.digits import show_digits
 from quorumvault_engines.encoding import enc
 from tests.support.docs import pages

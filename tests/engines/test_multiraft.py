@@ -319,7 +319,7 @@ def test_entries_batched_behind_a_pending_empty_append_leave_no_gap_in_the_log()
     packets, cluster.network = cluster.network, []
     for packet in packets:
         cluster.deliver(packet)
-    # Committed: an empty append to the late node waits for the next Ready.
+    # Committed: an empty append to the lagging node waits for the next Ready.
     assert leader.raft.status(SHARD).commit == 4
     leader.raft.report_unreachable(SHARD, late.id)
     leader.raft.propose(SHARD, b"four")

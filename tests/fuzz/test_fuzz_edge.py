@@ -19,7 +19,7 @@ from node.api.tokens import Scope, Tokens
 from node.config.public_keys import TokenKey
 from node.config.tenants import Tenant
 from node.problems import Problem
-from quorumvault._protocol import wire
+from quorumvault._values import wire
 from quorumvault.errors import Tampered
 from quorumvault_engines import _engines, api
 from quorumvault_engines.encoding import b64u_decode, b64u_encode

@@ -30,6 +30,7 @@ FOUND_BY = {
     "39-pending-kept": "honest-log",
     "43-proof-unblocks-stolen-token": None,  # it is in the sign-ins
     "54-second-ending-keeps-old-place": None,  # it is in the lists of locks and deletions
+    "66-undo-gives-guesses-back": "honest-log",
 }
 """A search finds a bug when the patched product differs from the model."""
 SEARCHED_FILES = re.compile(r"(?m)^\+\+\+ b/cluster/(state_machine/|snapshots/contents)")

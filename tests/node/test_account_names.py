@@ -9,7 +9,7 @@ import pytest
 from cluster.transport.certificates import create_authority, node_uri
 from node.config import account_names
 from node.config.running import read_config
-from node.config.tenants import Tenant
+from node.config.tenants import ClaimRules, Tenant
 from tests.support.cluster.link_mesh import CLUSTER_ID, write_tls
 from tests.support.node.node_toml import node_toml
 
@@ -17,6 +17,7 @@ APP = 'iss = "app"'
 RENAMED = f'{APP}; name = "chat"'
 CONFIRMED = f'{RENAMED}; abandon_name = "app"'
 OTHER_CLAIM = f'{APP}; account_claim = ["user", "id"]'
+NEW_PROVIDER = 'iss = "new"; name = "app"; account_claim = "email"'
 
 
 @pytest.fixture
@@ -75,6 +76,7 @@ def test_a_change_waits_for_its_confirmation_and_can_be_undone(start, before, af
         [APP, 'iss = "new"; name = "app"; account_claim = "old_id"'],
         [f'{APP}; audience = "vault"; integer_account = true'],
         [CONFIRMED, RENAMED],
+        [f'{NEW_PROVIDER}; abandon_account_claim = "sub"'],
     ],
 )
 def test_other_changes_need_nothing_more(start, after):
@@ -102,6 +104,15 @@ def test_every_start_leaves_out_an_issuer_that_would_hide_a_tenant(
         assert names(refused) == first
         assert "web" in account_names.unconfirmed(first, start.written().tenants)
     assert not start(before, *others).refusal
+
+
+def test_an_issuer_and_its_claim_do_not_change_together_by_accident(start):
+    first = names(start(APP))
+    for _ in range(2):
+        refused = start(NEW_PROVIDER)
+        assert 'confirm it with abandon_account_claim = "sub" in' in refused.refusal
+        assert names(refused) == first
+    assert not any(start(*each).refusal for each in ([APP], [APP, NEW_PROVIDER], [NEW_PROVIDER]))
 
 
 def test_a_vanished_issuer_gets_no_keys_and_its_successor_no_subscription(start, tmp_path):
@@ -154,6 +165,21 @@ def test_the_previous_file_is_accepted_whichever_issuers_come_and_go():
             if each
         ]
         for chosen in itertools.product(tables, tables, (None, ("c", None)))
+    ]
+    for one, other in itertools.combinations(states, 2):
+        forwards = account_names.unconfirmed(account_names.namings(one), other)
+        assert bool(forwards) == bool(account_names.unconfirmed(account_names.namings(other), one))
+
+
+def test_the_previous_file_is_accepted_whichever_claims_come_and_go():
+    tables = [None, *itertools.product("ab", ((), ("a",), ("b",)))]
+    states = [
+        [
+            Tenant("app", (iss,), (), ClaimRules(account=(each[0],)), abandon_account_claim=each[1])
+            for iss, each in zip("xyz", chosen, strict=True)
+            if each
+        ]
+        for chosen in itertools.product(tables, tables, tables[:2])
     ]
     for one, other in itertools.combinations(states, 2):
         forwards = account_names.unconfirmed(account_names.namings(one), other)

@@ -16,7 +16,7 @@ from node.admin import Admin, TransferBody
 async def http(audited):
     cluster_file = SimpleNamespace(current=SimpleNamespace(cluster_id="c"))
     nobody = SimpleNamespace()
-    admin = Admin(cluster_file, nobody, nobody, nobody, nobody, nobody, audited.recorder)
+    admin = Admin(cluster_file, nobody, nobody, nobody, nobody, nobody, audited.recorder, nobody)
     async with (
         RawTestServer(admin.serve) as server,
         ClientSession(server.make_url("/")) as session,

@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 
 from node.api.fields import KINDS, REQUIRED
 from node.config.schema import ClientsTable, Limits
-from node.monitoring.guess_sources import GuessSource
+from node.monitoring.guess_sources import GuessSource, RefusedSource
 from quorumvault_engines import _engines, identifiers
 from quorumvault_engines.api import (
     ActivationBody,
@@ -371,7 +371,7 @@ async def test_the_public_documents_need_no_token(edge):
     assert headers["X-Vault-Node"] == "1"
     status, document, _ = await edge.ask("GET", "/openapi.json", token=None)
     assert (status, document["openapi"]) == (200, "3.1.0")
-    assert len(document["paths"]) == 9
+    assert len(document["paths"]) == 10
 
 
 async def test_the_vault_document_mentions_a_restore_only_after_one(edge):
@@ -594,7 +594,7 @@ async def test_guesses_and_proofs_are_counted_by_tenant(edge, phone):
     ] == [1, 2, 0]
     assert value("quorumvault_tenant_proofs_total", {"tenant": "demo"}) == 1
     assert value("quorumvault_tenant_requests_total", {"tenant": "demo"}) >= 2
-    assert edge.vault.nodes[1].api.guess_sources.report() == [
+    assert edge.vault.nodes[1].api.guess_sources.report().sources == [
         GuessSource("demo", "127.0.0.1", 2, 1)
     ]
 
@@ -717,7 +717,7 @@ async def test_an_overloaded_node_says_so_and_still_finishes_what_it_has_charged
     await phone.attempt(ke1)
     monkeypatch.setattr("node.admission.queue.WAIT_S", 0.01)
     queue._new.limit.calls, entries = 1, len(vault.log.entries)
-    async with queue.turn("demo", b"other", lambda: False):
+    async with queue.admitted("demo", b"other", lambda: False):
         for name in ("alice", "bob", "carol"):
             assert "overloaded" not in (await edge.ask("GET", "/v1/vault"))[1]
             token = vault.token(time.time(), sub=name)
@@ -728,3 +728,11 @@ async def test_an_overloaded_node_says_so_and_still_finishes_what_it_has_charged
         warning = await edge.problem("GET", f"/v1/record?pins={await pins_of(edge)}")
         assert (warning["overloaded"], "without pins" in warning["detail"]) == (True, True)
         assert (await edge.ask("POST", "/v1/attempts", {"ke1": b64u_encode(ke1)}))[1]["replayed"]
+
+
+async def test_a_refused_request_is_counted_with_its_address(edge):
+    await edge.ask("GET", "/v1/vault")
+    for _ in range(2):
+        await edge.ask("GET", "/v1/nothing")
+    refused = edge.vault.nodes[1].api.guess_sources.report().refused
+    assert refused == [RefusedSource("127.0.0.1", "not-found", 2)]

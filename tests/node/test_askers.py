@@ -9,7 +9,6 @@ from structlog.testing import capture_logs
 
 from cluster.state_machine.commands import PROBE_MARK
 from quorumvault.events import account_hash
-from quorumvault_admin.probe.rounds import account_name
 from quorumvault_engines.identifiers import account_key
 from tests.support.node.api_client import ApiClient, listening
 from tests.support.node.memory_vault import CLUSTER_ID, RECORD_KEY
@@ -65,22 +64,11 @@ async def test_a_caller_who_hangs_up_is_known(vault):
         await asyncio.wait([call])
 
 
-@pytest.mark.parametrize(
-    ("tenant", "issuer", "name", "is_marked"),
-    [
-        ("quorumvault-probe", "quorumvault-probe", "drill-1", True),
-        ("demo", "demo", account_name(None), True),
-        ("demo", "demo", "probe-nightly", True),
-        ("demo", "demo", "alice", False),
-        ("shop", "shop", account_name(None), False),
-        ("shop", "quorumvault-probe", "probe-nightly", False),
-    ],
-    ids=range(6),
-)
-async def test_only_the_probes_proofs_are_marked(vault, tenant, issuer, name, is_marked):
-    phone = DirectPhone(vault, name)
-    phone.caller = replace(phone.caller, tenant=tenant, issuer=issuer)
+@pytest.mark.parametrize("is_probe", [True, False])
+async def test_only_the_probes_proofs_are_marked(vault, is_probe):
+    phone = DirectPhone(vault, "probe-nightly")
+    phone.caller = replace(phone.caller, is_probe=is_probe)
     await phone.register()
     await phone.recover()
     marks = [command.sign_in for command, _ in vault.log.sent[-2:]]
-    assert marks == [None, PROBE_MARK if is_marked else None]
+    assert marks == [None, PROBE_MARK if is_probe else None]

@@ -17,6 +17,7 @@ from cluster.state_machine.record import Rules
 from cluster.state_machine.restore import restored
 from node.audit.lines import Line
 from node.audit.trail import TrailError
+from quorumvault_engines.text import timestamp
 from tests.support.node.audited import Audited
 
 OWNER = Owner("shop", bytes(range(16)))
@@ -28,9 +29,10 @@ THIEF = Asker("https://id.example.com", "ab" * 16, 1500, "request-1")
 @pytest.fixture
 def world(monkeypatch):
     monkeypatch.setattr("cluster.state_machine.outbox.PROOF_WAIT_TICKS", 20)  # 2 s
-    # No follower is late and no write waits, so that every node has an event within 0.3 s.
+    # No follower lags and no write waits, so that every node has an event within 0.3 s.
     monkeypatch.setattr("cluster.raft.durability.LAZY_PUTS_NS", 0)
-    monkeypatch.setattr(World, "old_links", frozenset({5}))
+    never = property(lambda _self: False, lambda _self, _value: None)
+    monkeypatch.setattr("cluster.host.peers.PeerMessaging._hears_all", never, raising=False)
     made = World(limit=3, grace_s=1.0).start()
     USER.enrol(made, 2)
     made.run(0.3)
@@ -43,9 +45,9 @@ def node(world, tmp_path):
         yield made
 
 
-def apply(world, *commands):
+def apply(world, *commands, at=2):
     for command in commands:
-        assert world.applied(2, command).status == "done"
+        assert world.applied(at, command).status == "done"
     world.run(0.3)
 
 
@@ -60,6 +62,35 @@ async def test_a_login_leaves_one_line_and_no_row_unless_it_is_the_probes(world,
     world.run(3)
     assert await node.kinds() == ["registered", *kinds]
     assert not list(world.nodes[1].store.items("meta", outbox_key(0), outbox_key(2)))
+
+
+async def test_the_trail_says_until_when_a_deletion_can_be_undone_and_who_undid_it(world, node):
+    now_ms = int(world.nodes[1].host._core.ports.clock.unix_s() * 1000)
+    undo = Attributed(USER.undo(3), 1500, OWNER)
+    world.nodes[1].host.expect(undo, THIEF)
+    apply(world, USER.hide(1, now_ms), USER.register(2), USER.hide(2, now_ms + 1), undo, at=1)
+    apply(world, USER.hide(4, now_ms + 2), USER.delete(5))
+    await node.kinds()
+    lines = [each for each in await node.lines() if each.record][1:]
+    week_ms = 7 * 86_400_000
+    assert [(each.kind, each.undo_until) for each in lines] == [
+        ("deleted", timestamp((now_ms + week_ms) / 1000)),
+        ("deletion-undone", None),
+        ("deleted", timestamp((now_ms + 2 + week_ms) / 1000)),
+        ("deleted", None),
+    ]
+    assert (lines[1].guesses_remaining, lines[1].details["issuer"]) == (3, THIEF.issuer)
+
+
+@pytest.mark.parametrize("own_clock_ahead_ms", [-1, 1, 60_000])
+async def test_a_deletion_has_the_same_time_in_its_event_as_in_the_status(
+    world, node, own_clock_ahead_ms
+):
+    """Otherwise an undo of all deletions since an event's time would leave that key hidden."""
+    median_ms = int(world.nodes[1].host._core.ports.clock.unix_s() * 1000)
+    apply(world, Attributed(USER.hide(1, median_ms), median_ms + own_clock_ahead_ms, OWNER))
+    assert await node.kinds() == ["registered", "deleted"]
+    assert (await node.lines())[-1].at == timestamp(median_ms / 1000)
 
 
 async def test_a_guess_without_a_proof_is_reported_before_later_events(world, node):
@@ -262,7 +293,7 @@ async def test_every_proof_that_gets_the_key_is_an_event_and_no_other_is(world, 
     assert (await node.kinds())[1:] == [RELEASED] * 3
 
 
-async def test_a_release_is_stored_where_0_9_0_decodes_and_deletes_it_but_never_reports_it(world):
+async def test_a_release_is_stored_as_recovered_before_the_other_events_of_its_shard(world):
     apply(world, USER.charge(0), USER.prove(0))
     shard = world.nodes[1].store.items("meta", outbox_key(0), outbox_key(1))
     release, registered = ((key, decode_event(value)) for key, value in shard)
@@ -285,7 +316,14 @@ async def test_events_do_not_hasten_the_next_flush_unless_they_pile_up(world, no
 def ask(world, asker, *commands):
     for command in (Attributed(each, 1500, OWNER) for each in commands):
         world.nodes[1].host.expect(command, asker)
-        apply(world, command)
+        apply(world, command, at=1)
+
+
+async def test_a_node_names_no_caller_for_an_equal_command_that_another_node_proposed(world, node):
+    deletion = Attributed(USER.delete(1), 1500, OWNER)
+    world.nodes[1].host.expect(deletion, THIEF)
+    apply(world, deletion, at=2)
+    assert [(line.kind, line.details) for line in await node.lines()][1:] == [("deleted", None)]
 
 
 async def test_only_the_entry_node_says_who_asked_even_after_a_failure(world, node, tmp_path):

@@ -15,6 +15,7 @@ from cluster.host.host import Host
 from cluster.ports import Batch
 from cluster.storage.disk_space import Space
 from cluster.storage.store import LmdbStore
+from cluster.transport.certificates import OperatorIdentity
 from cluster.vault_backup.document import new_id
 from cluster.vault_backup.manifest import read_manifest
 from cluster.vault_backup.shard_file import seal_shard
@@ -154,7 +155,8 @@ async def test_the_client_gets_a_truncated_file_if_disk_space_becomes_short(sour
     reader.space = iter([*[ROOMY] * 5, nearly_short]).__next__
 
     async def serve(request):
-        return await BackupRoutes(source, None).serve(request, await request.read(), "ada", b"")
+        ada = OperatorIdentity("ada", "backup")
+        return await BackupRoutes(source, None).serve(request, await request.read(), ada, b"")
 
     async with (
         RawTestServer(serve) as server,

@@ -28,7 +28,7 @@ class Callers:
 
     async def _request(self, name, seconds, left_s=math.inf):
         try:
-            async with self.queue.turn(
+            async with self.queue.admitted(
                 name[0], name.encode(), lambda: name in self.begun, left_s=left_s
             ):
                 self.order.append(name)
@@ -114,7 +114,7 @@ async def test_a_call_with_more_places_leaves_room_for_fewer_others(places, at_o
     queue = CallQueue(1024)
 
     async def call(account):
-        async with queue.turn("tenant", account, lambda: False, places):
+        async with queue.admitted("tenant", account, lambda: False, places):
             await pass_time(1)
 
     calls = asyncio.gather(*(call(bytes([number])) for number in range(6)))
@@ -276,7 +276,7 @@ async def offer(queues, work, rate, seconds, *, repeats=False):
     durations, tasks, until = [], [], now() + seconds
 
     async def call(number):
-        async with queues[number % len(queues)].turn("t", b"%d" % number, lambda: repeats):
+        async with queues[number % len(queues)].admitted("t", b"%d" % number, lambda: repeats):
             began = now()
             await work()
         if until - seconds / 2 < now() <= until:

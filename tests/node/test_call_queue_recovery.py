@@ -45,7 +45,7 @@ async def refused(queue, work, arrivals, tenant="a"):
     async def call(number, arrival):
         await pass_time(arrival)
         try:
-            async with queue.turn(tenant, f"{tenant}{number}".encode(), lambda: False):
+            async with queue.admitted(tenant, f"{tenant}{number}".encode(), lambda: False):
                 await work()
         except Problem:
             times.append(arrival)

@@ -38,6 +38,18 @@ def test_a_clock_is_reported_as_wrong_only_if_three_peers_disagree_with_it(
     assert found.partition(" the other")[0] == problem
 
 
+@pytest.mark.parametrize("peers", [2, 3, 4])
+@pytest.mark.parametrize("error_s", [-1e6, 1e6])
+def test_one_wrong_clock_does_not_move_the_median_clock_while_a_majority_is_read(peers, error_s):
+    assert client_checks.median_offset_s([error_s] * peers, 5) == error_s, "this node's is wrong"
+    assert client_checks.median_offset_s([error_s, *[0] * (peers - 1)], 5) == 0, "a peer's is wrong"
+
+
+@pytest.mark.parametrize("ahead_of_peers_s", [[], [0]])
+def test_the_median_clock_is_unknown_without_a_majority(ahead_of_peers_s):
+    assert client_checks.median_offset_s(ahead_of_peers_s, 5) is None
+
+
 @pytest.mark.parametrize(
     ("day", "problem"),
     [

@@ -37,6 +37,7 @@ from cluster.transport.certificates import (
 )
 from node.admin import Admin
 from node.config.cluster_updates import ClusterFileConflict, RunningClusterFile, refusal
+from node.withdrawals import RunningWithdrawals
 from tests.support.cluster.table_cluster import CLUSTER_ID, FOUNDING, place, restored
 
 if TYPE_CHECKING:
@@ -178,6 +179,7 @@ async def listener(stored: FileOnDisk, tmp_path: Path, audited) -> AsyncIterator
         events=None,
         backups=None,
         audit=audited.recorder,
+        withdrawn=RunningWithdrawals(tmp_path),
     )
     files = TlsFiles(
         tmp_path / "ca.pem", tmp_path / "node" / "cert.pem", tmp_path / "node" / "key.pem"

@@ -86,7 +86,7 @@ async def test_the_owning_worker_charges_and_the_request_is_counted_once(two):
     assert [len(each.host.proposed) for each in workers] == [0, 1]
     assert [counted(each, "requests") for each in workers] == [1, 0]
     assert [counted(each, "tenant_guesses") for each in workers] == [0, 1]
-    assert [len(each.api.guess_sources.report()) for each in workers] == [1, 0]
+    assert [len(each.api.guess_sources.report().sources) for each in workers] == [1, 0]
 
 
 async def test_the_owning_worker_learns_how_early_the_request_may_have_been_sent(two):

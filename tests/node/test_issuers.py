@@ -51,7 +51,8 @@ async def test_a_setting_changes_the_check_of_its_own_tenant_only(
 
 def test_the_digest_of_the_claims_is_that_of_0_4_0_unless_auth_time_claim_is_set(tmp_path):
     def digest(setting):
-        node.configure(f'[[tenants]]\niss = "a"\n{URL}\ngrant = {json.dumps([*Scope])}\n{setting}')
+        grant = json.dumps([Scope.RESTORE, Scope.MANAGE])
+        node.configure(f'[[tenants]]\niss = "a"\n{URL}\ngrant = {grant}\n{setting}')
         return shared_settings.digests(node.config, ())["token claims"]
 
     node = Verifier(tmp_path)

@@ -93,3 +93,18 @@ def test_the_status_has_subject_and_expiry_of_each_certificate(certificates):
     for at, left in ((end - hour, 0), (end + hour, -1)):
         assert certificate_lines(own, [], at)[0].days_left == left
     assert certificate_lines(own, [], end)[0].days_left == 0
+
+
+def test_the_wait_for_a_core_is_that_of_the_last_ten_seconds(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.monitoring.timings.SCHEDSTAT", file := tmp_path / "schedstat")
+    clock, waited_ns = Clock(), 0
+    timings = Timings(clock)
+    timings.tick_late(0)  # without the file
+    assert timings.cpu_wait() == 0
+    for share, seconds, expected in ((0.8, 20, 0.8), (0, 5, 0.4), (0, 5, 0)):
+        for _ in range(2 * seconds):
+            clock.now += 0.5
+            waited_ns += int(share * 5e8)
+            file.write_text(f"1 {waited_ns} 2\n")
+            timings.tick_late(0)
+        assert timings.cpu_wait() == pytest.approx(expected, abs=0.05)

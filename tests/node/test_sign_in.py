@@ -170,3 +170,4 @@ async def test_a_refused_sign_in_is_told_if_a_snapshot_may_hide_its_charge(vault
     with pytest.raises(Problem) as raised:
         await thief.recover()
     assert (raised.value.code, raised.value.charged) == ("sign-in-required", "unknown")
+    assert raised.value.claim == "auth_time"

@@ -18,6 +18,7 @@ from node.config.delivery import Http, LogFile, Sink, Syslog, Tls
 from node.config.trust import tls_context
 from node.delivery import http, sinks
 from node.delivery.loop import DeliveryError
+from node.monitoring.events import Query
 from tests.support.node.delivery_kit import event, trail_nodes
 from tests.support.node.receiver import receiving
 from tests.support.waiting import until
@@ -86,7 +87,59 @@ async def test_an_endpoint_gets_its_backlog_after_an_outage(node, mutual_tls, st
         await until(lambda: node.backlog("seconds", kind="sink") == 0)
         await node.stop()
     assert b"".join(body for _, body in endpoint.accepted).splitlines() == lines
-    assert [headers["Authorization"] for headers, _ in endpoint.accepted] == ["Bearer x"] * 2
+    assert {headers["Authorization"] for headers, _ in endpoint.accepted} == {"Bearer x"}
+
+
+@pytest.mark.parametrize("status", [429, 503])
+async def test_an_endpoint_that_limits_its_requests_keeps_getting_full_batches(node, status):
+    async with receiving() as endpoint:
+        endpoint.status = status
+        await node.trail.append(list(map(event, range(3, 200))))
+        await node.start([Sink("s", Http(endpoint.url, None, None))])
+        await until(lambda: endpoint.refused > 2)
+        endpoint.status = 204
+        await delivered(node)
+    assert [len(body.splitlines()) for _, body in endpoint.accepted] == [120, 79]
+
+
+@pytest.mark.parametrize("max_bytes", [500, 2_000, 20_000])
+async def test_an_endpoint_with_a_size_limit_gets_its_backlog_without_an_outage(node, max_bytes):
+    async with receiving() as endpoint:
+        endpoint.max_bytes = max_bytes
+        await node.trail.append(list(map(event, range(3, 200))))
+        await node.start([Sink("s", Http(endpoint.url, None, None))])
+        lines = await delivered(node)
+    assert endpoint.refused
+    assert b"".join(body for _, body in endpoint.accepted).splitlines() == lines
+    assert node.log.newest == 0
+
+
+async def test_a_line_that_is_too_large_is_reported_and_never_skipped(node):
+    async with receiving() as endpoint:
+        endpoint.max_bytes = 10
+        await node.trail.append(list(map(event, range(3, 200))))
+        await node.start([Sink("s", Http(endpoint.url, None, None))])
+        await until(lambda: node.log.newest)
+        assert "HTTP status 413" in node.log.page(Query()).events[0].text
+        endpoint.max_bytes = 1 << 20
+        lines = await delivered(node)
+    batches = [body.splitlines() for _, body in endpoint.accepted]
+    assert [line for batch in batches for line in batch] == lines
+    assert list(map(len, batches[:3])) == [1, 2, 3]
+
+
+async def test_a_sink_that_fails_on_large_batches_in_another_way_gets_its_backlog(
+    node, tmp_path, monkeypatch
+):
+    def append(path, lines, whole=sinks._append):
+        if len(lines) > 10:
+            raise TimeoutError
+        whole(path, lines)
+
+    monkeypatch.setattr(sinks, "_append", append)
+    await node.trail.append(list(map(event, range(3, 50))))
+    await node.start([Sink("s", LogFile(tmp_path / "copy"))])
+    assert await delivered(node) == (tmp_path / "copy").read_bytes().splitlines()
 
 
 @pytest.mark.parametrize("secure", [False, True])

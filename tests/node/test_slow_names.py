@@ -254,6 +254,9 @@ async def test_a_lookup_that_breaks_keeps_the_address_and_is_repeated(server, mo
         assert await names.look_up(HOST) == known
         with pytest.raises(names.NameLookupError, match="failed"):
             await names.look_up(HOST, fresh=True)
+        finding = await dns._problem(HOST)
+        assert f"{HOST} failed" in finding.found
+        assert finding.next_step
     assert await names.look_up(HOST, fresh=True) == known
 
 

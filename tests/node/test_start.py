@@ -121,6 +121,15 @@ def test_a_wrong_or_missing_file_is_a_configuration_error(node_files, changes, s
     assert not (node_files.root / "data").exists()
 
 
+def test_a_damaged_list_of_withdrawals_is_a_configuration_error(node_files):
+    (path := node_files.root / "cluster/withdrawn.json").write_text('{"ada": ')
+    try:
+        line, code = refused(node_files)
+    finally:
+        path.unlink()
+    assert ("copy that file from a node" in line, code) == (True, EXIT_CONFIGURATION)
+
+
 @pytest.mark.parametrize("name", ["client", "peer", "admin", "ops"])
 def test_a_port_in_use_is_a_conflict_that_names_the_port(node_files, name):
     with socket.create_server(("127.0.0.1", 0)) as other:

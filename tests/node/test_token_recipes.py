@@ -85,7 +85,9 @@ async def test_the_token_of_a_provider_is_valid_only_for_its_own_app(
     documented, name, claims, lifetime
 ):
     token = documented.sign("rsa", claims, lifetime)
-    assert {documented.account(token, scope) for scope in Scope} == {(name, claims["sub"])}
+    assert {documented.account(token, scope) for scope in (Scope.RESTORE, Scope.MANAGE)} == {
+        (name, claims["sub"])
+    }
     for other in ({"aud": "another-app"}, {"iss": claims["iss"] + "5"}):
         assert documented.account(documented.sign("rsa", claims | other)) == 401
 
@@ -122,7 +124,9 @@ async def test_the_recipes_accept_access_tokens_of_another_library(
     documented.issuer.publish(issuer.jwk)
     await documented.after(REFRESH_S)
     token = issuer.sign(claims, now - 300, now + 3600)
-    assert {documented.account(token, scope) for scope in Scope} == {(name, GUID)}
+    assert {documented.account(token, scope) for scope in (Scope.RESTORE, Scope.MANAGE)} == {
+        (name, GUID)
+    }
     assert documented.account(issuer.sign(claims | other_app, now, now + 60)) == 401
 
 

@@ -47,6 +47,7 @@ def check_advice(problem: Problem, actor: str) -> None:
     assert all(risk in problem.detail for step, risk in RISKS.items() if step in problem.detail)
     error = error_for(problem.status, problem.body())
     assert str(error).endswith(problem.detail)
+    assert error.check == (problem.claim or None)
 
 
 RENEW = "the app must get a fresh token"
@@ -113,6 +114,7 @@ async def test_a_refusal_names_its_cause_and_who_must_act(node, mistake):
     assert (problem.status, problem.charged) == (status, "no")
     assert re.match(said, problem.detail)
     assert not re.search(f"{ACCOUNT}|private part|127.0.0.1", problem.detail)
+    assert problem.detail.startswith(f"{problem.claim}: ")
     check_advice(problem, actor)
     findings = [each for each in await node.doctor(sample) if each.check == "sample token"]
     assert not any(secret in str(findings) for secret in (ACCOUNT, *sample.split(".")))
@@ -141,7 +143,7 @@ async def test_the_user_must_sign_in_only_if_that_helps(node, auth_time, reason,
     await node.start(node.table("max_auth_age_s = 600"))
     sample = token(node, auth_time=auth_time)
     caller = node.tokens.caller(f"Bearer {sample}", frozenset(Scope))
-    check_advice(Problem(Code.SIGN_IN_REQUIRED, sign_in.explain(caller, reason)), actor)
+    check_advice(Problem(Code.SIGN_IN_REQUIRED, "; ".join(sign_in.explain(caller, reason))), actor)
     assert (await node.doctor(sample))[-1].level == level
 
 
@@ -174,9 +176,12 @@ async def test_only_the_tenants_claim_says_when_the_user_signed_in(node):
         sample = token(node, auth_time=0, **{claim: value})
         caller = node.tokens.caller(f"Bearer {sample}", frozenset(Scope))
         assert sign_in.why_not_recent(caller, node.now) == reason
-    assert sign_in.explain(caller, "missing").startswith(claim)
-    check_advice(Problem(Code.SIGN_IN_REQUIRED, sign_in.explain(caller, "missing")), "app")
-    assert all("sign out at the issuer" in sign_in.explain(caller, r) for r in ("age", "guesses"))
+    cause, step = sign_in.explain(caller, "missing")
+    assert cause.startswith(claim)
+    check_advice(Problem(Code.SIGN_IN_REQUIRED, cause, next_step=step), "app")
+    assert all(
+        "sign out at the issuer" in sign_in.explain(caller, r)[1] for r in ("age", "guesses")
+    )
 
 
 FAILURES = {

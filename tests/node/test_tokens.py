@@ -471,3 +471,22 @@ def test_the_result_leaves_out_why_a_key_set_is_missing():
     )
     refused(verifier, sign(ED, "EdDSA"))
     assert results == [("demo", "kid")]
+
+
+@pytest.mark.parametrize(
+    ("tenant", "issuer", "sub", "has_claim", "is_probe"),
+    [
+        ("quorumvault-probe", "quorumvault-probe", "drill-1", False, True),
+        ("demo", "demo", "probe-nightly", True, True),
+        ("demo", "demo", "probe-nightly", False, False),
+        ("demo", "demo", "alice", True, False),
+        ("shop", "shop", "probe-nightly", True, False),
+        ("shop", "quorumvault-probe", "probe-nightly", True, False),
+    ],
+)
+def test_no_user_passes_for_the_probe(tenant, issuer, sub, has_claim, is_probe):
+    verifier = tokens(Tenant(tenant, (issuer,), (TokenKey(None, "EdDSA", ED.public_key()),)))
+    token = sign(
+        ED, "EdDSA", iss=issuer, sub=sub, **{"quorumvault_probe": True} if has_claim else {}
+    )
+    assert verifier.caller(f"Bearer {token}", BOTH).is_probe is is_probe

@@ -33,9 +33,9 @@ def test_the_report_of_the_largest_vault_is_accepted():
     assert decode(msgspec.json.encode(most), StatusReport) == most
 
 
-def test_the_report_of_version_0_9_0_is_read():
+def test_the_report_of_version_0_10_0_is_read():
     """During an upgrade two versions run together, so a new field needs a default."""
-    sent = (Path(__file__).parent / "status_0.9.0.json").read_bytes()
+    sent = (Path(__file__).parent / "status_0.10.0.json").read_bytes()
     read = msgspec.to_builtins(decode(sent, StatusReport))
     assert msgspec.json.decode(sent).keys() <= read.keys()
 

@@ -320,7 +320,7 @@ def fetching(told):
         (f.DCS, lambda told: f.cut_off(told, 5), 6),
         (f.DCS, without_leaders, None),
         (f.DCS, lambda told: told.update(dict.fromkeys(told, Silent("refused"))), None),
-        ((), lambda _: None, None),  # version 0.9.0 does not count
+        ((), lambda _: None, None),
         ((5,), lambda _: None, 6),
         ((5,), lambda told: f.cut_off(told, 5), None),
         ((5,), fetching, None),
@@ -753,9 +753,8 @@ def test_one_node_cannot_vouch_for_dead_nodes_against_another():
     [
         lambda report: f.with_groups(report, role="follower", leader=0),
         lambda report: f.with_peers(report, {1, 2, 3}, hsm=False, share_giver=False),
-        lambda report: f.with_peers(report, {1, 2, 3}, connected=False),
     ],
-    ids=["no leader", "no HSMs", "nothing reaches them"],
+    ids=["no leader", "no HSMs"],
 )
 def test_a_vault_of_running_nodes_can_be_down_and_is_not_told_to_start_them(change):
     told = hidden({node: change(each) for node, each in f.five().items()}, 1, 2, 3)
@@ -805,3 +804,45 @@ def test_a_loss_that_most_nodes_report_outlasts_a_new_backup_for_a_day(lost_at, 
     assert found.runbooks == ["docs/runbooks/BackupLost.md"] * is_alarm
     assert ("BackupLost" in judge_online.backup(found).next_step) == is_alarm
     assert judge_online.cluster(found).level == ("warn" if is_alarm else "ok")
+
+
+@pytest.mark.parametrize("stopped", [{1}, {1, 2, 3}])
+def test_nobody_still_hears_a_node_whose_links_have_just_closed(stopped):
+    told = {node: f.with_peers(each, stopped, connected=False) for node, each in f.five().items()}
+    found = judge(f.PLACES, told | dict.fromkeys(stopped, Silent("connection refused")))
+    assert {each.node for each in found.nodes if not each.running} == stopped
+    assert "still hear" not in " ".join([found.next_step, *found.reasons])
+
+
+def slowed(nodes, **fields):
+    """The links, disks and event loops of these nodes seem slow."""
+    told = {node: f.with_peers(each, nodes, rtt_ms=900.0) for node, each in f.five().items()}
+    slow = {"fsync_p99_ms": 800.0, "loop_lag_ms": 1500.0} | fields
+    return told | {node: f.changed(told[node], **slow) for node in nodes}
+
+
+@pytest.mark.parametrize("nodes", [[3], [1, 2, 3], [1, 2, 3, 4, 5]])
+def test_a_node_that_is_short_of_cpu_time_has_one_alarm(nodes):
+    found = judge(f.PLACES, slowed(nodes, cpu_wait=0.9))
+    assert sorted(each.text for each in found.alarms) == [
+        f"node {node} ({f.DCS[node]}) is short of CPU time: it waits for a core 90% of the time"
+        for node in nodes
+    ]
+
+
+@pytest.mark.parametrize("fields", [{"cpu_wait": 0.1}, {"cpu_wait": 0.9, "loop_lag_ms": 100.0}])
+def test_slow_links_and_disks_are_named_while_the_node_gets_a_core_in_time(fields):
+    named = {each.runbook for each in judge(f.PLACES, slowed([3], **fields)).alarms}
+    assert named - {"EventLoopSlow"} == {"PeerSlow", "DiskSlow"}
+
+
+def test_writes_that_lag_for_lack_of_cpu_time_are_not_blamed_on_the_disks():
+    found = judge(f.PLACES, slowed([1, 2, 3], cpu_wait=0.9, lagging_disk=True))
+    assert found.why == ["every call waits for node 1-3, where CPU time is short"]
+    assert {each.runbook for each in found.alarms} == {"CpuShort"}
+
+
+def test_a_busy_machine_alone_raises_no_alarm():
+    told = {n: f.changed(each, cpu_wait=0.9, loop_lag_ms=900.0) for n, each in f.five().items()}
+    found = judge(f.PLACES, told)
+    assert (found.headline, found.alarms) == ("healthy: 2 more nodes may fail", [])

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import errno
 import json
+import ssl
+from contextlib import aclosing
 from types import SimpleNamespace
 
 import pytest
 
+from cluster.transport import http_client
 from node.config.delivery import Http, Subscription
 from node.delivery import probe
 from node.delivery.feed import Feed
-from node.delivery.http import SEND_S
+from node.delivery.http import SEND_S, HttpClient
 from node.delivery.progress import FRAME_PREFIX, decode_report
 from node.monitoring.events import Query
 from quorumvault import events
@@ -211,21 +214,46 @@ def test_the_signature_equals_that_of_the_standardwebhooks_library():
     )
 
 
-async def test_a_changed_or_old_request_does_not_verify(app, nodes):
+async def test_a_request_that_does_not_verify_is_refused_with_its_cause(app, nodes):
     await append(nodes, event(2))
     await until(lambda: app.accepted)
     headers, body = app.accepted[0]
+    names = "webhook-id", "webhook-timestamp", "webhook-signature"
     old = int(headers["webhook-timestamp"]) - 301
     signed = signature(parse_secret(SECRET), headers["webhook-id"], old, body)
-    for request in (
-        (headers, body + b" "),
-        ({}, body),
-        (headers | {"webhook-id": "other"}, body),
-        (headers | {"webhook-signature": "v1,é"}, body),
-        (headers | {"webhook-timestamp": str(old), "webhook-signature": signed}, body),
+    environ = {f"HTTP_{name.upper().replace('-', '_')}": text for name, text in headers.items()}
+    for *request, cause in (
+        ({}, body, "header webhook-id is missing"),
+        (environ, body, "not a WSGI environ"),
+        *((headers | {name: ""}, body, f"header {name} is missing") for name in names),
+        *((headers | {name: "v1,é"}, body, f"header {name} .* not ASCII") for name in names),
+        (headers | {"webhook-timestamp": "noon"}, body, "not a number of seconds"),
+        (headers, b"", "body is empty"),
+        (headers, json.dumps(json.loads(body)), "exactly as it was received"),
+        (headers | {"webhook-id": "other"}, body, "does not verify"),
+        (headers | {"webhook-timestamp": str(old)}, body, "does not verify"),
+        (headers | {"webhook-timestamp": str(old), "webhook-signature": signed}, body, "clocks"),
     ):
-        with pytest.raises(events.InvalidWebhook):
+        with pytest.raises(events.InvalidWebhook, match=cause) as raised:
             events.verify_webhook(SECRET, *request)
+        assert ("clocks" in str(raised.value)) == (cause == "clocks")
+
+
+@pytest.mark.parametrize(
+    ("written", "sent"),
+    [
+        *((each, each) for each in ("/a%2Fb%3Ac%40d?sp=%2Frun&sig=a%2fb%3D", "/%7Ea//b?c=d+e:/?@")),
+        ("?a=%2F", "/?a=%2F"),
+        ("/a#b", "/a"),
+        ('/{a}/100%?b[]="c"|', "/%7Ba%7D/100%25?b%5B%5D=%22c%22%7C"),
+    ],
+)
+async def test_an_address_is_sent_as_written_except_for_what_no_url_may_have(app, written, sent):
+    address = app.url.removesuffix("/in") + written
+    async with aclosing(HttpClient(Http(address))) as webhook_or_sink:
+        await webhook_or_sink.post(b"", {})
+    async with http_client.get(ssl.create_default_context(), address):  # as for a key set
+        assert app.targets == [sent, sent]
 
 
 async def test_a_request_verifies_in_the_forms_that_web_frameworks_give(app, nodes):

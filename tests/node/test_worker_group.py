@@ -175,7 +175,7 @@ async def test_the_metrics_have_the_current_lag_of_the_slowest_worker(vault, mon
     state = WorkerState(parts.check(), (), (), parts.queue.report(), Counts(0, 0, 0, 0))
     lags = [1.0, 2.0, 3.0]
     monkeypatch.setattr(Worker, "check", lambda _: state)
-    monkeypatch.setattr(Worker, "activity", lambda i: Activity(None, lags[i]))
+    monkeypatch.setattr(Worker, "activity", lambda i: Activity(None, lags[i], i / 10, {}))
     monkeypatch.setattr(Worker, "metrics", lambda _: [])
 
     async def call(index, method):
@@ -186,6 +186,7 @@ async def test_the_metrics_have_the_current_lag_of_the_slowest_worker(vault, mon
         await overview.start(closing)
         lags[1] = 1500.0
         assert b"\nquorumvault_loop_late_max_seconds 1.5\n" in await overview.render_metrics()
+        assert b"\nquorumvault_cpu_wait_ratio 0.2\n" in await overview.render_metrics()
         labelled = (await overview.render_metrics(6)).decode().splitlines()
         assert all('node="6"' in line for line in labelled if not line.startswith("#"))
 

@@ -93,6 +93,8 @@ def test_a_call_names_an_argument_that_it_cannot_use_and_sends_nothing(served):
             ("replace", lambda: vault.register("right", replace="no")),
             ("if_absent", lambda: vault.register("right", replace=True, if_absent=True)),
             ("only", lambda: vault.delete(only=KEY.hex())),
+            ("only", lambda: vault.delete(only=None, final=False)),
+            ("only", lambda: vault.delete(only=None, final=True)),
             ("timeout_s", lambda: vault.status(timeout_s="5")),
             ("account", lambda: vault.for_account(7, state_file=None)),
             ("account", lambda: Vault.from_connection(file, "", state_file=None)),
@@ -100,6 +102,15 @@ def test_a_call_names_an_argument_that_it_cannot_use_and_sends_nothing(served):
             with pytest.raises((TypeError, ValueError), match=name):
                 call()
     assert served.tokens == []
+
+
+@pytest.mark.parametrize("options", [{}, {"only": None}, {"final": False}, {"final": True}])
+def test_the_other_forms_of_delete_take_any_key(served, options):
+    """A subclass of 0.10.0 passes its default for `only` on."""
+    with open_vault(served) as vault:
+        vault.register("right")
+        vault.delete(**options)
+        assert vault.status().state == "none"
 
 
 def test_buffers_count_as_bytes(served):

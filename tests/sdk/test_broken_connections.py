@@ -4,7 +4,7 @@ import pytest
 
 from quorumvault._io.messages import Answer, NoAnswer, Request
 from quorumvault._io.transport import Transport
-from quorumvault._protocol.nodes import Endpoint
+from quorumvault._values.nodes import Endpoint
 from tests.support.breaking_node import (
     AFTERWARDS,
     METHODS,

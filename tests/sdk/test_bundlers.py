@@ -50,8 +50,13 @@ def test_import_statements_lead_to_every_public_name(package):
 
 
 @pytest.mark.slow
-def test_import_statements_lead_to_the_storages_that_fsspec_loads_by_name():
-    assert {"s3fs", "webdav4.fsspec"} <= found_from("quorumvault.backup").keys()
+def test_import_statements_lead_to_the_module_that_older_pickles_name():
+    assert "quorumvault._protocol" in found_from("quorumvault")
+
+
+@pytest.mark.slow
+def test_import_statements_lead_to_the_packages_of_the_storages():
+    assert {"botocore.session", "webdav4.fsspec"} <= found_from("quorumvault.backup").keys()
 
 
 @pytest.mark.slow

@@ -89,14 +89,16 @@ VAULT_CALLS = {
     "register": lambda vault: vault.register(PASSWORD, KEY, replace=True),
     "change_password": lambda vault: vault.change_password(PASSWORD, NEW_PASSWORD),
     "recover": lambda vault: vault.recover(PASSWORD),
+    "recover_with_id": lambda vault: vault.recover_with_id(PASSWORD),
     "status": lambda vault: vault.status(),
     "delete": lambda vault: vault.delete(),
     "resume_registration": lambda vault: vault.resume_registration(),
     "abandon_registration": lambda vault: vault.abandon_registration(),
     "remove_state": lambda vault: vault.remove_state(),
+    "undo_deletion": lambda vault: vault.undo_deletion(),
 }
-ONLINE = {"register", "change_password", "recover", "status", "delete"}
-GUESSING = {"change_password", "recover"}
+ONLINE = {"register", "change_password", "recover", "recover_with_id", "status", "delete"}
+GUESSING = {"change_password", "recover", "recover_with_id"}
 
 
 class QuotingStore:
@@ -166,7 +168,7 @@ async def test_no_call_of_a_vault_shows_a_secret(served, monkeypatch, kind, fail
     failing, arrange = VAULT_FAILURES[failure]
     options = {"token": TOKEN} | (arrange(served, monkeypatch) or {})
     failed = set()
-    for name in ["recover", "change_password", *sorted(VAULT_CALLS.keys() - GUESSING)]:
+    for name in [*sorted(GUESSING, reverse=True), *sorted(VAULT_CALLS.keys() - GUESSING)]:
         vault = open_vault(served, kind=kind, **options)
         end = await outcome_of(VAULT_CALLS[name], vault)
         await outcome_of(vault.close)
@@ -174,7 +176,7 @@ async def test_no_call_of_a_vault_shows_a_secret(served, monkeypatch, kind, fail
             failed.add(name)
             assert_shows_nothing(end)
         assert name == "recover" or "canary" not in f"{end} {end!r} {vault!r}"
-    assert failed == failing
+    assert failed == failing | {"undo_deletion"}  # This vault lets no token undo.
 
 
 @pytest.mark.parametrize("has_begun", [False, True])

@@ -1,10 +1,15 @@
 """The public way to encrypt and decrypt a file. `clients/tests` compares it with the Rust core."""
 
+import gc
+import hmac
 import io
+import sys
 
 import pytest
 
+from quorumvault.backup.format import keys
 from quorumvault.file_encryption import decrypt_file, encrypt_file
+from quorumvault_engines import encoding, hkdf, stream
 from quorumvault_engines.stream import SEGMENT_BYTES, sealed_length
 
 KEY = bytes(range(32))
@@ -64,3 +69,24 @@ def test_a_target_that_takes_only_a_part_gets_the_whole_file():
     encrypt_file(KEY, io.BytesIO(b"x" * 5000), target)
 
     assert through(decrypt_file, target.getvalue()) == b"x" * 5000
+
+
+def test_the_cipher_calls_no_python_code_in_which_a_daemon_thread_could_end():
+    """If Python ends a daemon thread there at exit, it unwinds through Rust, which aborts."""
+    files = set()
+
+    def seal_and_open():
+        sealer, opener = stream.Sealer(KEY, b"name"), stream.Opener(KEY, b"name")
+        opener.feed(sealer.feed(bytes(SEGMENT_BYTES)) + sealer.finish())
+        opener.finish()
+        keys.key_id_of(KEY)
+
+    seal_and_open()  # The first call may import modules.
+    gc.disable()  # A collection could run the finalizers of other tests.
+    sys.setprofile(lambda frame, *_: files.add(frame.f_code.co_filename))
+    try:
+        seal_and_open()
+    finally:
+        sys.setprofile(None)
+        gc.enable()
+    assert files == {__file__, *(each.__file__ for each in (stream, keys, encoding, hkdf, hmac))}

@@ -136,7 +136,7 @@ async def interrupted(served, device, call, fault):
             running = asyncio.ensure_future(
                 phone.recover("right")
                 if call == "recover"
-                else phone.register("new", KEY, replace=True)
+                else phone.register("newer", KEY, replace=True)
             )
             if how == "cancel":
                 await asyncio.to_thread(wait_until, lambda: device.hangs.is_set() or running.done())
@@ -175,7 +175,7 @@ async def test_after_any_fault_of_the_host_the_right_password_returns_the_key(
                 with pytest.raises((errors.WrongPassword, errors.Exhausted)):
                     await phone.recover("rigth")
             await phone.resume_registration()
-            password = "right" if vault.active.registration_id == first else "new"
+            password = "right" if vault.active.registration_id == first else "newer"
             assert await phone.recover(password) == KEY, fault
     record_property("cases", len(cases))
 
@@ -186,9 +186,9 @@ async def test_after_any_fault_of_the_host_the_right_password_returns_the_key(
     [
         ("token", errors.Unavailable, "token function did not finish"),
         ("stretch", errors.Unavailable, "Argon2id did not finish"),
-        ("acquire", errors.StateFileError, "Device did not answer"),
-        ("load", errors.StateFileError, "Device did not answer"),
-        ("save", errors.StateFileError, "Device did not answer"),
+        ("acquire", errors.StateFileError, "did not answer.*the state in Device"),
+        ("load", errors.StateFileError, "did not answer.*the state in Device"),
+        ("save", errors.StateFileError, "did not answer.*the state in Device"),
     ],
 )
 async def test_the_error_names_the_effect_that_hangs(

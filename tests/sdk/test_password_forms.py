@@ -11,7 +11,7 @@ import pytest
 
 from chaos.conformance.vault import HonestVault
 from quorumvault import Vault, errors
-from quorumvault._protocol.core import password_forms
+from quorumvault._values.core import password_forms
 from quorumvault_admin import create, directory
 from tests.support import ROOT
 from tests.support.sdk.client import Client
@@ -55,6 +55,14 @@ def test_a_key_opens_whichever_runtime_has_registered_it(served, registered):
     with open_vault(served, nfd_guess=False) as vault:
         vault.register(registered.encode(), KEY)
         assert vault.recover(NFD + HEART) == vault.recover(NFC + HEART) == KEY
+
+
+@pytest.mark.parametrize(("options", "counted"), [({}, 1), ({"nfd_guess": True}, 2)])
+def test_a_client_with_only_urls_tries_the_nfd_form_only_if_asked(served, options, counted):
+    Client(served.vault, None).register()
+    with open_vault(served, **options) as vault, pytest.raises(errors.WrongPassword):
+        vault.recover(NFC)
+    assert len(served.vault.record.attempts) == counted
 
 
 @pytest.mark.parametrize(

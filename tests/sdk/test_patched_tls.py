@@ -115,7 +115,7 @@ for context in contexts:
 """
     steps = [make, ask]
     steps.insert(moment, PATCHES["truststore"])
-    assert run(steps, served, impostor).split() == ["Rejected", "HttpResponse"] * 2
+    assert run(steps, served, impostor).split() == ["TlsRefused", "HttpResponse"] * 2
 
 
 def test_an_event_reader_is_not_told_to_try_an_impostor_again(served, impostor):
@@ -167,7 +167,7 @@ try:
 except Exception as error:
     print(type(error).__name__, error)
 """
-    said = run(["import s3fs", PATCHES[patch], read], served, impostor)
+    said = run(["import botocore.session", PATCHES[patch], read], served, impostor)
     assert said.startswith("StorageError s3://bucket/x failed to read name: the app has patched")
     assert "Try again" not in said
 

@@ -333,7 +333,7 @@ def test_an_unanswered_attempt_is_repeated_and_never_replaced(vault, phone):
     vault.interfere = lambda call, answer: (
         problem(409, "superseded", "yes") if call.path == "/v1/attempts" else answer()
     )
-    with pytest.raises(errors.Superseded, match="type the password again") as caught:
+    with pytest.raises(errors.Superseded, match="because superseded") as caught:
         phone.recover()
     assert caught.value.charged == "yes"
     assert len({call.body["ke1"] for call in attempts(vault)}) == 1

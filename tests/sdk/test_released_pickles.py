@@ -14,6 +14,7 @@ import msgspec
 import pytest
 
 from quorumvault import Endpoint, RecordStatus, Registered
+from quorumvault.backup import KeyLock
 from quorumvault_engines.api import Receipt
 from tests.support import ROOT
 from tests.support.releases import since
@@ -30,6 +31,14 @@ VALUES = [
 @pytest.mark.parametrize("release", since("0.9.0"))
 def test_the_values_of_a_release_are_loaded_with_all_of_the_current_fields(release):
     assert pickle.loads(base64.b64decode(PICKLES[release])) == VALUES  # noqa: S301
+
+
+def test_a_key_lock_of_0_10_0_is_loaded_and_does_not_claim_to_be_safe():
+    pickled = base64.b64decode(
+        "gASVRAAAAAAAAACMIXF1b3J1bXZhdWx0LmJhY2t1cC5rZXkubG9ja19zdGF0ZZSMB0tleUxvY2uUk5QpgZRd"
+        "lCiMBGhlbGSUSwVOTmViLg=="
+    )
+    assert pickle.loads(pickled) == KeyLock("held", 5, safety="at-risk")  # noqa: S301
 
 
 def test_a_status_keeps_its_newest_fields_when_it_is_pickled_or_copied():

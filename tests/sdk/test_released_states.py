@@ -59,6 +59,7 @@ def test_no_field_of_a_state_is_lost_when_it_is_read_and_saved(release):
         assert any(field in text for text in texts)
     for field in ("typings", "tries", "used_at"):
         assert any(f'"{field}"' in text for text in texts) == (release in since("0.7.0"))
+    assert any('"sealed"' in text for text in texts) == (release in since("0.10.0"))
     for text in texts:
         assert json.loads(encode_state(decode_state(text.encode()))) == json.loads(text)
 
@@ -99,6 +100,17 @@ def test_a_recovered_key_may_replace_the_registration_that_it_came_from(phone_wi
     phone = phone_with("recovered")
     phone.register(b"new", KEY, replace=False)
     assert Client(phone.vault, None).recover(b"new") == KEY
+
+
+@pytest.mark.parametrize("release", since("0.10.0"))
+@pytest.mark.parametrize("case", ["registration-sent", "change-stored", "change-activated"])
+def test_a_state_knows_the_key_of_its_own_registration_by_the_digest(phone_with, case):
+    phone = phone_with(case)
+    phone.resume()
+    with pytest.raises(errors.AlreadyRegistered):
+        phone.register(b"third", b"another key", replace=False)
+    phone.register(b"third", KEY, replace=False)
+    assert Client(phone.vault, None).recover(b"third") == KEY
 
 
 @pytest.mark.parametrize("release", since("0.6.0"))

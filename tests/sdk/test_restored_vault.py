@@ -11,7 +11,7 @@ from chaos.conformance.vault import HonestVault
 from chaos.conformance.wire import ok
 from cluster.types import EPOCH_SPAN
 from quorumvault import errors
-from quorumvault._protocol import record
+from quorumvault._values import record
 from tests.support.sdk.client import Client, Killed, restore
 
 

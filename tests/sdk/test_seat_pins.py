@@ -55,8 +55,8 @@ def replace(served, old, *, seat):
         ((None, 3), 6, 6, 3, True),
         ((None, 3), 4, 4, 4, False),
         ((6, 3), 3, 3, 3, False),
-        ((6, 3), 3, 6, 3, True),
-        ((6, 3), 3, 7, 3, True),
+        ((6, 3), 3, 6, 3, False),
+        ((6, 3), 3, 7, 3, False),
         ((7, 3), 3, 6, 3, False),
     ],
 )

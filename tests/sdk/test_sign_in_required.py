@@ -27,7 +27,7 @@ def refuse(phone, when):
 
 def test_the_refusal_costs_no_guess_and_the_call_can_be_continued(phone):
     refuse(phone, lambda call: call.step == "attempt")
-    with pytest.raises(SignInRequired, match="sign in again") as raised:
+    with pytest.raises(SignInRequired, match="because sign-in-required") as raised:
         phone.recover()
     assert errors.message(raised.value).endswith("No guess was counted.")
     assert errors.exit_code(raised.value) == 6

@@ -209,7 +209,7 @@ def test_nodes_that_cannot_sign_are_named_with_the_advice_to_upgrade(vault):
     with pytest.raises(errors.Tampered) as caught:
         Client(vault, None).register()
     for seat in SEATS:
-        named = f"no signed share for seat {seat}; upgrade that node" in str(caught.value)
+        named = f"no signed share for seat {seat}; tell the operator" in str(caught.value)
         assert named == (seat in vault.unsigned)
 
 
@@ -292,7 +292,7 @@ def test_seats_that_stay_busy_make_the_vault_unavailable_and_not_tampered(vault,
     vault.unsigned, vault.interfere = {1}, at_start({4, 5}, lambda *_: busy)
     with caplog.at_level(logging.WARNING, "quorumvault"), pytest.raises(errors.Unavailable):
         Client(vault, None).register()
-    assert "no signed share for seat 1; upgrade that node" in caplog.text
+    assert "no signed share for seat 1; tell the operator" in caplog.text
 
 
 @pytest.mark.parametrize("lie", sorted(LIES.keys() - {"refusal", "forbidden"}))
@@ -300,4 +300,5 @@ def test_a_seat_that_is_left_out_is_named_in_the_log(vault, caplog, lie):
     vault.interfere = at_start({2}, lambda call, answer: LIES[lie](vault, call, answer()))
     with caplog.at_level(logging.WARNING, "quorumvault"):
         Client(vault, None).register()
-    assert ["node 2" in each for each in caplog.messages] == [True]
+    # Honest nodes name different eras while another device changes the record.
+    assert ["node 2" in each for each in caplog.messages] == [True] * (lie != "era")

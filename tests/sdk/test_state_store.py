@@ -48,7 +48,7 @@ def test_calls_with_one_row_wait_for_each_other(served, server, row):
 def test_a_lease_is_exclusive_and_its_former_holder_cannot_write(server, row, monkeypatch):
     slow, other = row(), row()
     assert slow.acquire()
-    with pytest.raises(errors.StateFileError, match="StateRow is in use"):
+    with pytest.raises(errors.StateFileError, match=r"is in use.*StateRow"):
         server(other).status(timeout_s=0.1)
     slow.release()
     monkeypatch.setitem(StateRow.acquire.__globals__, "LEASE_S", -1)
@@ -95,6 +95,36 @@ async def test_a_call_that_is_cancelled_while_it_takes_the_lock_releases_it(serv
     assert row().acquire()
 
 
+@pytest.mark.parametrize("overtaken", [False, True])
+async def test_a_call_that_is_cancelled_during_the_release_costs_no_second_guess(
+    served, server, row, overtaken
+):
+    loop, cancelled = asyncio.get_running_loop(), threading.Event()
+
+    class Slow(StateRow):
+        def release(self):
+            super().release()
+            if not cancelled.is_set():
+                if overtaken:
+                    other = row()
+                    assert other.acquire()
+                    other.save(b'{"format":1}')
+                    other.release()
+                loop.call_soon_threadsafe(lambda: (call.cancel(), cancelled.set()))
+                assert cancelled.wait(10)
+
+    async with open_vault(served, kind=AsyncVault, state_file=row(Slow)) as vault:
+        call = asyncio.create_task(vault.recover("wrong"))
+        await asyncio.wait([call])
+    assert call.cancelled()
+    if overtaken:
+        assert row().load() == b'{"format":1}'
+    else:
+        with pytest.raises(errors.WrongPassword):
+            server(row()).recover("wrong")
+    assert len(served.vault.record.attempts) == 1
+
+
 def test_a_store_with_async_methods_is_refused(served, row):
     async def save(*_):
         """It would never be awaited."""
@@ -117,4 +147,5 @@ def test_a_token_of_another_account_is_named_as_a_cause_together_with_the_state(
         served.vault.record_id = b"\x01" * 32
         with pytest.raises(errors.Tampered) as caught:
             vault.status()
-    assert f"{name} belongs to another account, or the token does" in str(caught.value)
+    assert "the state belongs to another account, or the token does" in str(caught.value)
+    assert str(caught.value).endswith(f"The call has used {name}")

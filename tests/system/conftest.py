@@ -2,13 +2,16 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import sys
+import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
+from node.monitoring.removals import ALWAYS_EXPLAINED
 from tests.support.system.disk_vault import SMALL_GRACE_S, SMALL_LIMIT, DiskVault
 from tests.support.system.harness import vault5
 from tests.support.system.membership import until_linked
@@ -19,6 +22,7 @@ if TYPE_CHECKING:
     from tests.support.system.harness import Vault5
 
 HERE = Path(__file__).parent
+REMOVALS = re.compile(r'(?m)^quorumvault_tenant_recent_removals{.*window="3h".*} (.*)')
 _running = {"shared_vault": ExitStack(), "small_vault": ExitStack()}
 """Idle nodes use CPU, so each of these vaults ends after the last file that uses it."""
 
@@ -47,12 +51,28 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 
 @pytest.fixture(scope="session")
-def shared_vault(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vault5]:
-    """Five nodes for tests that keep all of them running and use accounts of their own."""
+def running_vault(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vault5]:
     with _running["shared_vault"] as running:
         vault = running.enter_context(vault5(tmp_path_factory.mktemp("shared-vault"), shards=4))
         until_linked(vault)
         yield vault
+
+
+@pytest.fixture(scope="module")
+def shared_vault(running_vault: Vault5) -> Vault5:
+    """Five nodes for tests that keep all of them running and use accounts of their own.
+
+    The deletions of earlier files must not add up to a mass deletion, and a restart forgets them.
+    """
+    vault, removals = running_vault, 0.0
+    for node in vault.ids:
+        with urllib.request.urlopen(f"{vault.ops_url(node)}/metrics", timeout=30) as answer:  # noqa: S310 - loopback
+            removals += sum(map(float, REMOVALS.findall(answer.read().decode())))
+    if removals > ALWAYS_EXPLAINED / 2:
+        vault.kill(*vault.ids)
+        vault.restart(*vault.ids)
+        until_linked(vault)
+    return vault
 
 
 @pytest.fixture

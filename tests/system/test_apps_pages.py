@@ -1,7 +1,7 @@
 """The Python blocks of docs/apps run in their order, as they are written.
 
 So do the commands that make keys and tokens. clients/tests runs the programs in other languages,
-and test_testing_pages.py runs the blocks that are tests.
+test_testing_pages.py runs the blocks that are tests, and test_undo.py those of undo.md.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def test_tokens_from_a_connection_file_make_every_guess_despite_the_sign_in_limi
 
 
 @pytest.mark.gate
-def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
+def test_the_code_on_the_pages_works_as_written(vault, capsys):
     not_run = {page.name for page in PAGES.glob("*.md") if code(page.name, "python")}
 
     def output_of(page: str) -> str:
@@ -87,10 +87,7 @@ def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
 
     shell(code("integrate.md", "sh")[1])
     assert [output_of("integrate.md")] == code("integrate.md", "text")
-    Path("app.json").unlink()
-    Path("backup.py").write_text("import os; print(os.environ['TOKEN'], end='')")
-    monkeypatch.setenv("TOKEN", shell(*code("python.md", "sh")))
-    assert output_of("python.md") == "Recovered a key of 32 bytes.\n"
+    assert output_of("python.md") == "none\n"
 
     Path("Messages").mkdir()
     Path("Messages/bob.txt").write_text("Dear Bob")
@@ -101,14 +98,11 @@ def test_the_code_on_the_pages_works_as_written(vault, capsys, monkeypatch):
     assert len(parse_secret(Path("webhook.secret").read_text())) == 32
     Path("events.token").write_text(token_of(vault, TENANT))
     wait_until(lambda: "account.registered erin\n" in output_of("events.md"), "Erin's event")
-    assert not_run == {"chaos-tests.md"}
+    assert not_run == {"chaos-tests.md", "undo.md"}
 
-    make_keys, sign_in_python, _doctor = code("tokens.md", "sh")
+    make_keys, make_token, _doctor = code("tokens.md", "sh")
     shell(make_keys)
     signed = jwt.encode({"sub": "erin"}, jwt.Key.load(Path("tenant.key").read_text(), "ES256"))
     public = jwt.Key.load(Path("tenant.pem").read_text(), "ES256")
     assert jwt.decode(signed, public) == {"sub": "erin"}
-    assert state_seen_with(shell(f"{sign_in_python}printenv TOKEN"), vault) == "none"
-
-    Path("token.mjs").write_text(code("tokens.md", "js")[0])
-    assert state_seen_with(shell("node token.mjs erin"), vault) == "active"
+    assert state_seen_with(shell(f"{make_token}printenv TOKEN"), vault) == "none"

@@ -114,7 +114,7 @@ def test_a_run_breaks_no_rule_and_applies_every_planned_fault(result: RunResult)
     assert report.evaluated > 50
     assert report.proofs > 5
     assert report.operations.keys() == {
-        "activate", "attempt", "delete", "observe", "prove", "register",
+        "activate", "attempt", "delete", "undo", "observe", "prove", "register",
     }  # fmt: skip
     assert {"exhausted", "locked"} <= report.codes.keys()  # some accounts used all their guesses
     assert all(each.outage_ms < 60_000 for each in report.done)

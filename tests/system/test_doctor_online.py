@@ -6,6 +6,7 @@ import contextlib
 import datetime as dt
 import json
 import os
+import socket
 import subprocess
 from typing import TYPE_CHECKING
 
@@ -35,7 +36,7 @@ def doctor(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 def examined(vault: Vault5) -> tuple[int, Findings]:
     said = doctor("--online", "--connection", str(vault.connection_file), "-o", "json")
-    assert not said.stderr
+    assert said.stderr == "Warning: notifications: not checked; add --alertmanager URL.\n"
     return said.returncode, {each["check"]: each for each in json.loads(said.stdout)["findings"]}
 
 
@@ -63,6 +64,21 @@ def test_a_healthy_cluster_has_no_findings(shared_vault: Vault5):
     options = "--online", "--connection", str(shared_vault.connection_file)
     line = "[ok]   cluster: healthy: 2 more nodes may fail\n"
     wait_until(lambda: line in doctor(*options).stdout, "the table says so too", timeout_s=60)
+
+
+def test_only_the_option_makes_alertmanager_count_for_the_findings(shared_vault: Vault5):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        content = json.loads(shared_vault.connection_file.read_text())
+        content["admin"]["alertmanager_url"] = url
+        path = shared_vault.connection_file.with_name("with-alertmanager.json")
+        path.write_text(json.dumps(content))
+        plain = doctor("--online", f"--connection={path}")
+        asked = doctor("--online", f"--connection={path}", f"--alertmanager={url}")
+    found = "notifications: Alertmanager gives no usable answer"
+    assert (found in plain.stderr, "notifications" in plain.stdout) == (True, False)
+    assert (f"[warn] {found}" in asked.stdout, asked.stderr) == (True, "")
 
 
 @contextlib.contextmanager

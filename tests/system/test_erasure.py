@@ -39,6 +39,7 @@ pytestmark = pytest.mark.system
 
 PAGE = "docs/operate/accounts.md"
 CLOSE, BOTH_VAULTS = blocks(PAGE)["Close an account"]
+(RECYCLE,) = blocks(PAGE)["A recycled name"]
 (PRUNE,) = blocks(PAGE)["Prune the audit trail"]
 LOOK_UP, HISTORY = blocks(PAGE)["What happened to a key"]
 (NEW_PROVIDER,) = blocks(PAGE)["A new identity provider"]
@@ -71,7 +72,7 @@ def write_backend(name, vault, issuer="demo"):
 
 def test_a_user_gets_their_data_and_the_name_is_recycled(shared_vault):
     write_backend("backend.json", shared_vault, "closing")
-    with subscribed(shared_vault, {"closing": ""}):
+    with subscribed(shared_vault, {"closing": "allow_undo = true"}):
         token = token_of(shared_vault, "closing")
         with EventReader.from_connection("backend.json", token=token) as reader:
             hashed = account_hash(reader.account_key(), "olivia")
@@ -80,12 +81,15 @@ def test_a_user_gets_their_data_and_the_name_is_recycled(shared_vault):
         assert json.loads(shell(CLOSE, USER_ID="olivia"))["had_key"] is True
         assert [each.name for each in Path().rglob("*.json")] == ["backend.json"]
         with phone("backend.json", "olivia") as second:
+            assert second.status().undo_until is not None
+            shell(RECYCLE, USER_ID="olivia")
+            assert second.status().undo_until is None
             key = second.register("second").backup_key
             assert second.recover("second") == key
         operator = {"QUORUMVAULT_CONNECTION": str(shared_vault.connection_file)}
         events = shell(HISTORY, RECORD_ID=hashed, **operator).splitlines()
     kinds = [each.split()[1] for each in events]
-    assert kinds[:4] == ["registered", "deleted", "registered", "key-released"]
+    assert kinds[:5] == ["registered", "deleted", "deleted", "registered", "key-released"]
 
 
 def test_two_commands_tell_a_thief_from_the_owner_and_the_backend(shared_vault):
@@ -319,7 +323,7 @@ def test_compacting_each_node_under_load_leaves_nothing_of_ended_registrations(v
             registration_id = account.register("right").registration_id
             sealed = sealed_bytes(vault, registration_id)
             if fate == "deleted":
-                account.delete()
+                account.delete(final=True)
             elif fate == "locked":
                 guess_wrong(account, LIMIT)
                 wait_until(lambda each=account: each.status().state == "locked", "the lock")
@@ -447,7 +451,7 @@ def test_the_recipes_leave_only_a_tombstone_of_an_account_in_any_state(tmp_path,
         traces, kept = [b"olivia"], bring_into_state(vault, "other+register")
         for name in HISTORIES:
             traces += bring_into_state(vault, name)
-            shell(CLOSE, USER_ID=name)
+            shell(f"{CLOSE.rstrip()} --final", USER_ID=name)
         assert [each.name for each in Path().rglob("*")] == ["backend.json"]
         assert forked.run(["cluster", "backup", tmp_path / "backups", "--pace=0"]).returncode == 0
 

@@ -66,6 +66,12 @@ def vault(demo):
     demo.reset()
 
 
+def test_by_default_there_are_no_sign_in_limits_and_no_webhook(vault):
+    vault.client("alice", token=vault.token("alice", auth_time=1)).register(PASSWORD)
+    with pytest.raises(DemoError, match="pass webhook=URL"):
+        _ = vault.webhook_secret
+
+
 def test_a_fault_is_in_force_when_the_command_returns(vault):
     folder, file = Path(entries(vault)[1]["data_dir"]).parent, vault.connection_file
     assert inject(file, "pause", "1") == (0, "pause 1: SIGSTOP\n")

@@ -51,7 +51,7 @@ LABELS = {
         "verified",
         "version",
     ),
-    *("charged", "limit", "tenant"),
+    *("change", "charged", "limit", "tenant", "window"),
 }
 """The labels that our metrics may have; each has a small closed set of values."""
 
@@ -110,6 +110,7 @@ def test_counters_that_alerts_watch_begin_at_0_and_not_at_their_first_increase(a
         "exhaustions",
         "exhaustions_undone",
         "lockouts",
+        "tenant_key_changes",
         "hsm_errors",
         "charges",
         "evaluations",

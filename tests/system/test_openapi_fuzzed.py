@@ -38,7 +38,9 @@ CALLS = {
     "prove": ("/v1/attempts/{attempt_id}/proof", "POST"),
     "getRecord": ("/v1/record", "GET"),
     "deleteRecord": ("/v1/record", "DELETE"),
+    "undoDeletion": ("/v1/record/undo", "POST"),
 }
+ALL_SCOPES = "vault:restore vault:manage vault:undo"
 
 
 @pytest.fixture(scope="module")
@@ -83,7 +85,7 @@ def test_a_fuzzed_call_gets_a_described_answer(
 ) -> None:
     vault, operation = shared_vault, operations[name]
     tokens = {
-        "full": vault.token(f"fuzzed-{name}"),
+        "full": vault.token(f"fuzzed-{name}", scope=ALL_SCOPES),
         "restore": vault.token(f"fuzzed-{name}", scope="vault:restore"),
         "companion": vault.token(f"fuzzed-{name}", device="companion"),
         "noise": "e30.e30.e30",
@@ -157,7 +159,9 @@ def test_valid_calls_get_described_answers(
 ) -> None:
     account = Account(shared_vault, "described")
     account.client.close()
-    client = Watched(shared_vault.ca_file, account.client.token, operations)
+    client = Watched(
+        shared_vault.ca_file, shared_vault.token("described", scope=ALL_SCOPES), operations
+    )
     account.client = client
     assert account.look(1).state == "none"
     account.register(1, b"right", b"the key")
@@ -171,6 +175,9 @@ def test_valid_calls_get_described_answers(
     client.must(account.url(2), "DELETE", f"/v1/record?era={era}")
     assert account.look(3).state == "none"  # Before that, node 3 would suspect a late copy.
     assert account.attempt(3, wrong).code == "not-registered"
+    seen = client.record(account.url(4))
+    undo = {"era": seen["era"], "registration_id": seen["deleted"]["registration_id"]}
+    client.must(account.url(5), "POST", "/v1/record/undo", undo)
     account.close()
     assert {name for name, statuses in client.seen.items() if 200 in statuses} == set(CALLS)
 

@@ -91,6 +91,7 @@ def attack(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CompromisedVaul
     root = tmp_path_factory.mktemp("owned")
     with vault5(root, limit=LIMIT, grace_s=3, shards=1) as vault:
         names = ("open", "full", "locked", "deleted", "replaced", "emptied", "forged-proof")
+        names += ("hidden",)
         accounts = {name: Account(vault, name) for name in names}
         made = {name: accounts[name].register(2, RIGHT, name.encode()) for name in names}
         charged = {"open": 1, "full": 0, "locked": LIMIT, "emptied": 2, "forged-proof": 2}
@@ -99,9 +100,10 @@ def attack(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CompromisedVaul
             for name in names
         }
         accounts["replaced"].register(4, RIGHT, b"newer")
-        deleted = accounts["deleted"]
-        era = deleted.look(2).era
-        deleted.client.must(deleted.url(2), "DELETE", f"/v1/record?era={era}")
+        for name, final in (("deleted", "true"), ("hidden", "false")):
+            deleted = accounts[name]
+            path = f"/v1/record?era={deleted.look(2).era}&final={final}"
+            deleted.client.must(deleted.url(2), "DELETE", path)
         wait_until(lambda: accounts["locked"].look(2).state == "locked", "locked", 20)
         vault.terminate(1)
         owned = seat_state(vault, 1, [])
@@ -641,6 +643,7 @@ def test_a_forged_log_gets_no_more_than_the_limit_from_an_honest_ledger(
         ),
         "replaced": alive(old["replaced"], attack.made["replaced"]),
         "deleted": alive(old["deleted"], attack.made["deleted"]),
+        "hidden": alive(old["hidden"], attack.made["hidden"]),
         "locked": alive(old["locked"], attack.made["locked"]),
     }
     for name, lie in lies.items():
@@ -650,7 +653,9 @@ def test_a_forged_log_gets_no_more_than_the_limit_from_an_honest_ledger(
     index = max(group["last_index"] for group in groups) + 1000
     leader = ForgedLeader(believed, term, index, records)
     room = {"emptied": 1, "forged-proof": 1, "replaced": 0, "deleted": 0, "locked": 0}
+    room["hidden"] = LIMIT - 1  # It comes back with the guesses that it had left.
     why = {
+        "hidden": "ledger-full",
         "emptied": "ledger-full",
         "forged-proof": "ledger-full",
         "replaced": "not-current",

@@ -308,10 +308,10 @@ def killed_registering(vault: Vault5, folder: Path, die_after: int) -> bool:
     """Kill a registration after a step and resume it; returns False if it had finished before."""
     phone = KillablePhone(vault, folder, f"register-{die_after}")
     with phone.open() as sdk:
-        old = sdk.register("old", b"old key").registration_id
+        old = sdk.register("the old one", b"old key").registration_id
         before = sdk.status()
     phone.state_file.unlink()  # the next registration is another phone's
-    died = phone.run("register", "new", die_after) is None
+    died = phone.run("register", "the new one", die_after) is None
     with phone.open() as sdk:
         status = sdk.status()
         resumed = sdk.resume_registration()
@@ -320,10 +320,10 @@ def killed_registering(vault: Vault5, folder: Path, die_after: int) -> bool:
             assert status.guesses_remaining == before.guesses_remaining
             assert status.era == before.era
         if replaced:
-            assert sdk.recover("new") == phone.key
+            assert sdk.recover("the new one") == phone.key
             assert sdk.status().era == before.era + 2  # one activation, one proof
         else:
-            assert sdk.recover("old") == b"old key"
+            assert sdk.recover("the old one") == b"old key"
             assert sdk.status().era == before.era + 1
         assert sdk.resume_registration() is None
         assert replaced or died
@@ -334,12 +334,12 @@ def killed_recovering(vault: Vault5, folder: Path, die_after: int) -> bool:
     """The same for a recovery, which must use one guess for one typed password."""
     phone = KillablePhone(vault, folder, f"recover-{die_after}")
     with phone.open() as sdk:
-        registration = sdk.register("old", b"old key").registration_id.hex()
+        registration = sdk.register("the old one", b"old key").registration_id.hex()
         before = sdk.status()
-    died = phone.run("recover", "old", die_after) is None
+    died = phone.run("recover", "the old one", die_after) is None
     with phone.open() as sdk:
         assert sdk.status().guesses_remaining >= before.guesses_remaining - 1
-        assert sdk.recover("old") == b"old key"
+        assert sdk.recover("the old one") == b"old key"
         era = sdk.status().era
         # There is one proof if the killed recovery was resumed, and two if it was complete before
         # the kill.

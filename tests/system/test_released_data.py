@@ -23,6 +23,7 @@ from chaos.local.cluster import ProcessCluster
 from chaos.local.cluster import run as run_program
 from chaos.local.python_process import QUORUMVAULT
 from chaos.process import replacement
+from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import encode, load
 from hsm.ceremony import join_seat_key
 from hsm.package import open_package
@@ -34,10 +35,12 @@ from node.vault_backup.calls import Newest, Stored
 from node.vault_backup.last_stored import LastStored
 from quorumvault import Locked, NotRegistered, Tampered, Vault, WrongPassword
 from quorumvault_cli.exits import Exit, Failure
+from quorumvault_engines.encoding import b64u_decode
 from tests.support.deploy import customers
 from tests.support.deploy.customers import crowd
 from tests.support.life.operations import vault_of_release
 from tests.support.releases import COMMITS, LATEST, since
+from tests.support.sdk import released_client
 from tests.support.system.released_vault import (
     ReleasedVault,
     command,
@@ -45,6 +48,7 @@ from tests.support.system.released_vault import (
     killed_at,
     released_vault,
 )
+from tests.support.waiting import until
 from tools.bench.builds import CHECKOUT, Build
 from tools.restore_drill import restore
 
@@ -125,14 +129,15 @@ async def test_the_released_vault_serves_before_and_after_a_finalize_with_crashe
         with pytest.raises(Failure, match="not confirmed by nodes 1, 2") as failed:
             await finalize(vault)
         assert failed.value.exit_code == Exit.DEGRADED
-        for number, left in {1: (1, 7), 2: (5, 7)}.items():
+        for number, left in {1: (1, 7), 2: (HIGHEST_LEVEL, 7)}.items():
             assert await nodes[number].process.wait() == -signal.SIGKILL
             assert nodes[number].stored() == left
             nodes[number].program = QUORUMVAULT
 
         await vault.start([1, 2])
         assert (await finalize(vault))["changed"] == [1]
-        assert {node.stored() for node in nodes.values()} == {(5, 7)}
+        # A node answers before it raises its store's format (versions.md, Finalizing).
+        await until(lambda: {node.stored() for node in nodes.values()} == {(HIGHEST_LEVEL, 8)})
         await check_facts(vault.root, accounts, stage=2)
 
 
@@ -163,6 +168,15 @@ def check_trails(root: Path) -> None:
     assert set(export.read_text().splitlines()) < set(
         command("audit", "export", *connection).splitlines()
     )
+
+
+def check_releases(root: Path, *source: object) -> None:
+    """The trails tell who got the key of the account `proven` while the release was running."""
+    record_id = json.loads((root / "clients/proven.json").read_text())["pins"]["record_id"]
+    options = "--account", b64u_decode(record_id).hex(), "--kind", "key-released", "-o", "json"
+    [release] = map(json.loads, command("audit", "show", *source, *options).splitlines())
+    assert release["details"].keys() == {"issuer", "token_digest", "signed_in", "request_id"}
+    assert release["details"]["issuer"] == "demo"
 
 
 def check_pruned_trails(root: Path, pruned: list[int]) -> None:
@@ -239,6 +253,9 @@ async def test_worker_stores_audit_trails_and_backups_of_a_later_release_open(tm
         assert vault.nodes[2].stored() == (5, 7)
         await vault.start()
         assert [len(node.pids) for node in vault.nodes.values()] == [2, 1, 2, 1, 1]
+        if release in since("0.10.0"):
+            for source in ([vault.root / "trail.jsonl"], ["--connection", vault.connection_file]):
+                await asyncio.to_thread(check_releases, vault.root, *source)
         await asyncio.to_thread(check_accounts, vault.root, facts["accounts"], stage=2)
         await asyncio.to_thread(check_devices, vault.root, facts["devices"])
         await asyncio.to_thread(check_trails, vault.root)
@@ -281,11 +298,12 @@ async def test_a_rolling_upgrade_and_its_rollback_fail_no_call_and_keep_every_co
     The vault of 0.1.0 was never finalized, so each node converts its store on the way.
     """
     old, new = Build.of(COMMITS[LATEST], tmp_path / "source"), Build(source=CHECKOUT)
+    old_sdk = released_client.build()
     async with released_vault(tmp_path / "vault", data) as vault:
         await run_build(vault, old, list(vault.nodes))
         async with (
             crowd(vault.connection_file, tmp_path) as new_sdks,
-            crowd_of(old, vault.connection_file, tmp_path) as old_sdks_served,
+            crowd_of(old_sdk, vault.connection_file, tmp_path) as old_sdks_served,
         ):
             await old_sdks_served()
             for build in (new, old):
@@ -451,7 +469,7 @@ async def test_a_loss_that_a_release_noted_ends_when_that_backup_returns(
     for number, node in vault.nodes.items():
         noted = json.loads((node.data_dir / "last-backup.json").read_text())
         [loss] = noted["losses"]
-        listed = partial(Newest, loss["storage"], noted["newest"][loss["storage"]], by_name=True)
+        listed = partial(Newest, loss["storage"], noted["newest"][loss["storage"]])
         stored = LastStored(node.data_dir, Metrics(version="1", seats=[1]), cluster)
         report = partial(stored.update, Stored(0, ended=False), certificate, 0)
         assert await report(listed()) == [loss["id"]]

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.releases import COMMITS, LATEST
+from tests.support.sdk import released_client
 from tools.bench.builds import CHECKOUT, Build
 
 CALL = CHECKOUT / "tests/support/system/sdk_call.py"
@@ -34,10 +35,11 @@ def connection_file(request, builds, tmp_path_factory):
         yield file
 
 
-@pytest.fixture(params=[("old", "new"), ("new", "old")], ids=lambda each: f"{each[0]} SDK first")
-def sdks(request, builds, connection_file, tmp_path):
-    """Two functions that make a call for the same new account, one with each SDK."""
+@pytest.fixture
+def calls(connection_file, tmp_path):
+    """For each SDK, a function that makes a call for the same new account."""
     account = secrets.token_hex(8)
+    builds = {"old": released_client.build(), "new": Build(source=CHECKOUT)}
 
     def call(build, *words, device="phone", dies_after=""):
         argv = [build.python, CALL, connection_file, account, tmp_path / device, dies_after, *words]
@@ -45,7 +47,12 @@ def sdks(request, builds, connection_file, tmp_path):
         assert Path(answer["sdk"]).parents[1] == build.source
         return answer["outcome"]
 
-    return [partial(call, builds[name]) for name in request.param]
+    return {name: partial(call, build) for name, build in builds.items()}
+
+
+@pytest.fixture(params=[("old", "new"), ("new", "old")], ids=lambda each: f"{each[0]} SDK first")
+def sdks(request, calls):
+    return [calls[name] for name in request.param]
 
 
 def test_a_key_is_registered_recovered_given_a_new_password_and_deleted(sdks):
@@ -62,6 +69,29 @@ def test_a_key_is_registered_recovered_given_a_new_password_and_deleted(sdks):
     assert one("status") == ["active", 10, True]
     assert other("delete") is None
     assert one("recover", "second") == "NotRegistered"
+
+
+def test_a_deletion_of_the_last_release_can_be_undone_unless_a_final_one_follows(calls, request):
+    old, new = calls["old"], calls["new"]
+    key = old("register", "right")
+    assert old("recover", "wrong") == ["WrongPassword", 9]
+    assert old("delete") is None
+    if request.node.callspec.params["connection_file"] == "new":
+        assert new("undo_deletion", device="backend") == ["active", 9, False]
+        assert old("recover", "right") == key
+        assert old("delete") is None
+        assert new("delete_finally") is None
+        assert new("undo_deletion", device="backend") == "NotRegistered"
+    assert len(bytes.fromhex(old("register", "again"))) == 32
+
+
+def test_a_final_deletion_works_with_the_nodes_of_both_releases(calls):
+    old, new = calls["old"], calls["new"]
+    old("register", "right")
+    for _ in range(2):
+        assert new("delete_finally") is None
+        assert old("recover", "right") == "NotRegistered"
+    assert new("undo_deletion", device="backend") in {"NotRegistered", "Denied"}
 
 
 def test_an_interrupted_guess_is_continued_and_counted_once(sdks):

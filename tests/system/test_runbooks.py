@@ -8,6 +8,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.process.disk import why_no_mount
+from node.monitoring.removals import ALWAYS_EXPLAINED
 from quorumvault import Denied, Vault
 from tests.support import forked
 from tests.support.deploy.health_faults import FAULTS, FaultyVault
@@ -98,6 +99,15 @@ def send_a_forged_token(vault):
         client.status()
 
 
+def delete_many_keys(vault):
+    options = {"state_file": None, "hazmat_identity_ksf": True}
+    with Vault.from_connection(vault.connection_file, "unused", **options) as backend:
+        for number in range(ALWAYS_EXPLAINED + 1):
+            user = backend.for_account(f"user-{number}", state_file=None)
+            user.register("cobalt ferry underneath nine")
+            user.delete()
+
+
 def add_tenant_without_keys(vault):
     table = f'[[tenants]]\niss = "my-app"\njwks_url = "https://{vault.unused_address(NODE)}/keys"\n'
     for node in vault.cluster.nodes:
@@ -131,6 +141,7 @@ INJECTIONS = {
     "NoLeader": FAULTS["kill-three"].inject,
     "ClientsRefused": FAULTS["port-all"].inject,
     "TenantRefused": add_tenant_without_keys,
+    "MassDeletion": delete_many_keys,  # It comes last, because its alarm stays for three hours.
 }
 
 

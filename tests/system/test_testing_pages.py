@@ -20,9 +20,9 @@ from tests.support.docs.pages import blocks
 
 pytestmark = pytest.mark.system
 
-(EXAMPLE,), (POWER_CUT,), (REPORT,), _, (SESSION,), (SCRIPT, DEMO), (SCHEDULE, PLAY) = blocks(
-    "docs/apps/chaos-tests.md"
-).values()
+PAGE = blocks("docs/apps/chaos-tests.md")
+SIGN_IN_TEST, *_ = PAGE.pop("Sign-in limits and webhooks")  # clients/tests runs the one for Node.
+(EXAMPLE,), (POWER_CUT,), (REPORT,), _, (SESSION,), (SCRIPT, DEMO), (SCHEDULE, PLAY) = PAGE.values()
 (APP_TEST,) = blocks("docs/apps/python.md")["Testing your app"]
 (README_TEST,) = [each for each in blocks("README.md")["Break it"] if "local_vault" in each]
 COMMAND = f"{sys.prefix}/bin/quorumvault"
@@ -74,6 +74,10 @@ def running(shared_vault, tmp_path) -> Path:
 
 def test_the_first_example_passes(tmp_path):
     assert " 1 passed in " in run_tests(tmp_path, EXAMPLE)
+
+
+def test_the_example_with_sign_in_limits_and_a_webhook_passes(tmp_path):
+    assert " 1 passed in " in run_tests(tmp_path, SIGN_IN_TEST)
 
 
 def test_a_power_cut_takes_at_most_twenty_lines(tmp_path):

@@ -2,6 +2,11 @@
 
 python -m tools.backup_sim --seeds 1..20 --nights 100
 python -m tools.backup_sim --seeds 1..200 --nights 30 --several-storages
+python -m tools.backup_sim --seeds 1..200 --nights 6 --vault-troubles
+
+With several storages, `storages/promises.py` states which backups must still open. With vault
+troubles, a backup must open if its command exited with 0 and gave no warning, and the messages'
+remedies must always lead to a working password or digits.
 """
 
 from __future__ import annotations
@@ -27,19 +32,27 @@ def main() -> int:
     parser.add_argument(
         "--reduce", action="store_true", help="leave out the mishaps that a loss does not need"
     )
-    parser.add_argument(
+    kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument(
         "--several-storages",
-        action="store_true",
+        dest="kind",
+        action="store_const",
+        const="several-storages",
         help="play households with a provider, two folders and two disks, of which one is away",
     )
+    kinds.add_argument(
+        "--vault-troubles",
+        dest="kind",
+        action="store_const",
+        const="vault-troubles",
+        help="play outages, expired tokens, replaced keys and new account ids",
+    )
+    parser.set_defaults(kind="one-storage")
     given = parser.parse_args()
     results = []
     # Python 3.14 no longer forks by default, and other processes would not find this module.
     with ProcessPoolExecutor(given.jobs, multiprocessing.get_context("fork")) as pool:
-        plans = (
-            Plan(seed, given.nights, several_storages=given.several_storages)
-            for seed in given.seeds
-        )
+        plans = (Plan(seed, given.nights, kind=given.kind) for seed in given.seeds)
         for result, text in pool.map(partial(_run, reduced=given.reduce), plans):
             results.append(result)
             sys.stdout.write(text)
@@ -52,9 +65,10 @@ def main() -> int:
     sys.stdout.write(
         f"{len(results)} seeds, {lost} with a loss; {backups} backups and {chunks} chunks expired\n"
     )
-    if not backups or not chunks:
+    is_idle = not (backups and chunks) and given.kind != "vault-troubles"  # that is about keys
+    if is_idle:
         sys.stdout.write("nothing expired, so this tested little: play more nights\n")
-    return 1 if lost or not backups or not chunks else 0
+    return 1 if lost or is_idle else 0
 
 
 def _seeds(text: str) -> range:

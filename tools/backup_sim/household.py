@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
@@ -17,7 +18,6 @@ from tools.backup_sim.locks import Paper, Password
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable
-    from pathlib import Path
 
     from tools.backup_sim.device import Device
     from tools.backup_sim.locks import Lock
@@ -157,7 +157,7 @@ class Household(Home):
         readable, skip = device.readable(), False
         for remedy in (self._wait, self.turn_on, self._reinstall, None, None):
             try:
-                backup_id = self._create(device, skip=skip)
+                backup_id = self._create_as_advised(device, skip=skip)
                 if backup_id in self._rolled_back and backup_id not in self.drive.backup_ids():
                     self._expect_older_state(device, copy_night=self._rolled_back[backup_id])
                     readable = {}
@@ -198,7 +198,20 @@ class Household(Home):
             keep_days=device.keep_days,
         )
 
-    def _create(self, device: Device, *, skip: bool) -> bytes:
+    def _create_as_advised(self, device: Device, *, skip: bool) -> bytes:
+        """Make a backup. If a source has the name of an earlier one, replace that one."""
+        replacing: list[Path] = []
+        while True:
+            try:
+                return self._create(device, skip=skip, replacing=replacing)
+            except SourceError as error:
+                advice = [each for each in error.remedies if each.code == "new-source"]
+                if not advice or (path := Path(str(advice[0].fields["path"]))) in replacing:
+                    raise
+                self.say(f"{device}: {error}")
+                replacing.append(path)
+
+    def _create(self, device: Device, *, skip: bool, replacing: list[Path]) -> bytes:
         """Make a backup, and return its id."""
         named = [device.folder / name for name in device.sources if name not in device.unnamed]
         with (
@@ -213,7 +226,7 @@ class Household(Home):
                 skip_unreadable=skip,
                 workers=WORKERS,
                 keep_days=device.keep_days,
-                drop=[device.folder / name for name in device.dropped],
+                drop=[*replacing, *(device.folder / name for name in device.dropped)],
             )
         self.hints.update(dict.fromkeys(device.readable().values(), made.backup_id))
         if device.series[-1:] != [made.device]:
@@ -292,5 +305,7 @@ class Household(Home):
             self.expected.forget(device.name)
         device.is_off = True
         with self.open(device) as backup:
-            backup.disable(delete_copies=delete_copies)
+            # The client must spare the devices that the storage shows, whatever the owner says.
+            # A leaked key is deleted only if the owner gives it up.
+            backup.disable(delete_copies=delete_copies, no_other_device=True, give_up_key=True)
         self.commands["disable --delete-copies" if delete_copies else "disable"] += 1

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import os
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from typing import TYPE_CHECKING, Any, Protocol
 
-from quorumvault import AlreadyRegistered, NotRegistered, RecordStatus, Registered, Vault
-from quorumvault._io.state_file import StateFile
+from quorumvault import NotRegistered, Vault
 from quorumvault.backup import AlreadyEnabled, NoBackup, WrongKey
-from quorumvault_engines.encoding import b64u_encode
+from tools.backup_sim.vault import Account
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -97,16 +94,8 @@ def type_password(backup: Backup) -> bool:
     return False
 
 
-class Password:
+class Password(Account):
     """The owner remembers one password; the vault has one record for the account."""
-
-    def __init__(self) -> None:
-        self.key: bytes | None = None
-        self.registration_id: bytes | None = None
-
-    def vault(self, state_file: Path) -> Vault:
-        """The vault as one device sees it."""
-        return AccountVault(self, state_file)
 
     def turn_on(self, backup: Backup) -> str:
         """Recover the key; make the first one if the vault has none."""
@@ -126,69 +115,3 @@ class Password:
     def recoveries(self) -> Iterator[Callable[[Backup], object]]:
         """The password is the only way."""
         yield type_password
-
-
-class AccountVault(Vault):
-    """A vault that always answers, without nodes or cryptography."""
-
-    def __init__(self, record: Password, state_file: Path) -> None:
-        self._record = record
-        self._state = StateFile(state_file)
-
-    def register(
-        self,
-        password: str | bytes,
-        backup_key: bytes | None = None,
-        *,
-        replace: bool = False,
-        if_absent: bool = False,
-        allow_weak_password: bool = False,
-    ) -> Registered[bytes]:
-        """Keep the key, in place of any other unless `if_absent` forbids that."""
-        del password, replace, allow_weak_password
-        record = self._record
-        if if_absent and record.registration_id is not None:
-            raise AlreadyRegistered(record.registration_id, if_absent=True)
-        record.key, record.registration_id = backup_key or os.urandom(32), os.urandom(32)
-        registered = b64u_encode(record.registration_id)
-        self._state.write(json.dumps({"format": 1, "registered": registered}))
-        return Registered(record.registration_id, record.key, confirmed=True, doubts=())
-
-    def resume_registration(self) -> Registered | None:
-        """None is ever interrupted."""
-        return None
-
-    def abandon_registration(self) -> bool:
-        """None is ever interrupted."""
-        return False
-
-    def recover(self, password: str | bytes) -> bytes:
-        """The key."""
-        del password
-        if self._record.key is None:
-            raise NotRegistered("the vault keeps no key for this account")
-        return self._record.key
-
-    def status(self, *, timeout_s: float | None = None) -> RecordStatus:
-        """What the vault has."""
-        del timeout_s
-        active = self._record.registration_id
-        registered = json.loads(self._state.read() or "{}").get("registered")
-        return RecordStatus(
-            state="none" if active is None else "active",
-            registration_id=active,
-            pending=None,
-            era=0,
-            guesses_remaining=None if active is None else 10,
-            limit=10,
-            receipt=cast("Any", None),
-            mine=active is not None and registered == b64u_encode(active),
-        )
-
-    def delete(self, *, only: bytes | None = None) -> None:
-        """Destroy the key."""
-        if only in {None, self._record.registration_id}:
-            self._record.key = self._record.registration_id = None
-
-    def close(self) -> None:
-        """There is no connection."""

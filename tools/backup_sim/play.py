@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from tools.backup_sim.check import check
 from tools.backup_sim.events import KEEP_DAYS, Draws, play_day
@@ -15,10 +15,19 @@ from tools.backup_sim.repeatable import repeatable
 from tools.backup_sim.storages import household as storages
 from tools.backup_sim.storages.check import check as check_storages
 from tools.backup_sim.storages.events import play_night, set_up
+from tools.backup_sim.vaults import events as vault_events
+from tools.backup_sim.vaults import household as vaults
 
 if TYPE_CHECKING:
     from collections import Counter
 
+Kind: TypeAlias = Literal["one-storage", "several-storages", "vault-troubles"]
+
+HOUSEHOLDS: Final = {
+    "one-storage": Household,
+    "several-storages": storages.Household,
+    "vault-troubles": vaults.Household,
+}
 DEVICES: Final = {
     "phone": ("messages", "photos"),
     "old-phone": ("messages", "photos"),
@@ -37,14 +46,14 @@ class Plan:
         seed: draws everything.
         nights: how many.
         without: nights whose mishap is left out.
-        several_storages: the kind of household.
+        kind: of the household.
 
     """
 
     seed: int
     nights: int
     without: frozenset[int] = frozenset()
-    several_storages: bool = False
+    kind: Kind = "one-storage"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,14 +82,15 @@ def play(plan: Plan) -> Result:
     """Play the nights, and check the backups on the way and at the end."""
     lost = ""
     with tempfile.TemporaryDirectory(prefix="backup-sim-", dir=_folder_in_memory()) as root:
-        kind = storages.Household if plan.several_storages else Household
-        home = kind(Path(root), plan.seed, plan.without)
+        home = HOUSEHOLDS[plan.kind](Path(root), plan.seed, plan.without)
         with home.clock.virtual(), repeatable(plan.seed):
             try:
                 if isinstance(home, Household):
                     _with_one_storage(home, plan.nights)
-                else:
+                elif isinstance(home, storages.Household):
                     _with_several_storages(home, plan.nights)
+                elif isinstance(home, vaults.Household):
+                    _with_vault_troubles(home, plan.nights)
             except LostError as error:
                 lost = f"night {home.night}: {error}"
     drive = home.drive
@@ -105,6 +115,12 @@ def _with_several_storages(home: storages.Household, nights: int) -> None:
         play_night(home)
         if home.night % CHECK_NIGHTS == 0 or home.night == nights:
             check_storages(home)
+
+
+def _with_vault_troubles(home: vaults.Household, nights: int) -> None:
+    vault_events.set_up(home)
+    while home.night < nights:
+        vault_events.play_night(home)
 
 
 def _set_up(home: Household) -> None:

@@ -43,7 +43,14 @@ def _replacements() -> dict[str, object]:
         "backup.threads.ThreadPool.__enter__": lambda pool: pool,
         "backup.threads.ThreadPool.put": lambda pool, job: pool._work(job),  # noqa: SLF001 - its method
         "backup.threads.ThreadPool.__exit__": lambda *_: None,
-        "storage.traffic.Traffic.watch": lambda _, call, *_limits: call(),
+        **{
+            f"{module}.run_within": lambda _limit_s, call: call()
+            for module in (
+                "storage.remote",
+                "backup.key.profile_storage",
+                "backup.operations.status",
+            )
+        },
         # These would only take real time.
         "backup.operations.disable.LOOK_AGAIN_S": 0,
         "backup.key.verifier.COST": 4,

@@ -46,18 +46,23 @@ VARIANTS: Final = {"logins": Variant(), "shards": Variant(shards=2), "workers": 
 
 
 def main(
-    parts: Annotated[list[Part] | None, typer.Argument(help="By default all.")] = None,
+    parts: Annotated[list[Part] | None, typer.Argument(description="By default all.")] = None,
     *,
     other: Annotated[
         str | None,
-        typer.Option(help="Also measure this commit, this checkout, or this .venv/bin/python."),
+        typer.Option(
+            description="Also measure this commit, this checkout, or this .venv/bin/python."
+        ),
     ] = None,
-    runs: Annotated[int, typer.Option(min=1, help="Rounds.")] = 3,
-    seconds: Annotated[float, typer.Option(min=1, max=600, help="Duration of a run.")] = 10,
-    clients: Annotated[int, typer.Option(min=1, max=MAX_CLIENTS, help="For each worker.")] = 64,
-    accounts: Annotated[int, typer.Option(min=1)] = 5000,
+    runs: Annotated[int, typer.Option(ge=1, description="Rounds.")] = 3,
+    seconds: Annotated[float, typer.Option(ge=1, le=600, description="Duration of a run.")] = 10,
+    clients: Annotated[
+        int, typer.Option(ge=1, le=MAX_CLIENTS, description="For each worker.")
+    ] = 64,
+    accounts: Annotated[int, typer.Option(ge=1)] = 5000,
     folder: Annotated[
-        Path, typer.Option(file_okay=False, help="For all data and report.json; on a real disk.")
+        Path,
+        typer.Option(file_okay=False, description="For all data and report.json; on a real disk."),
     ] = Path("target/bench"),
 ) -> None:
     """Measure this build. Exit code 1 if a part failed, or a run outside `overload` is invalid.

@@ -105,7 +105,7 @@ class Devices:
             prefix = f"{accounts.prefix}{secrets.token_hex(4)}-"
             names = [f"{prefix}{number}" for number in range(most)]
         else:
-            turns = range(accounts.turn, accounts.turn + min(most, accounts.count))
+            turns = range(accounts.login_number, accounts.login_number + min(most, accounts.count))
             names = [accounts.of_client(0, 1, turn) for turn in turns]
         order = {"file": str(file), "call": call, "accounts": names, "seconds": seconds}
         order |= {"at_once": at_once, "per_second": per_second}
@@ -117,7 +117,7 @@ class Devices:
         if not (line := answers.readline()):
             raise BenchError("the process of the devices ended; see its message above")
         outcome = msgspec.json.decode(line, type=Outcome)
-        accounts.turn += outcome.started
+        accounts.login_number += outcome.started
         return outcome
 
 

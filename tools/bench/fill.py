@@ -118,7 +118,7 @@ def fill(cluster: ProcessCluster, accounts: Accounts, records: int) -> None:
     with ExitStack() as stack:
         spawn = stack.enter_context(spawn_context())
         pools = [stack.enter_context(ProcessPoolExecutor(1, spawn)) for _ in nodes]
-        asked = [pool.submit(_state_key, node) for pool, node in zip(pools, nodes, strict=True)]
+        asked = [pool.submit(state_key_of, node) for pool, node in zip(pools, nodes, strict=True)]
         state_keys = [each.result() for each in asked]
     file = cluster_file.load(nodes[0].cluster_file)
     config, registrar = ClusterConfig.from_file(file, nodes[0].entry.id), Registrar(cluster, file)
@@ -165,7 +165,7 @@ def _first_rows(registration: Registration) -> tuple[bytes, bytes]:
     return encode_record(record), encode_row(derived_row(record))
 
 
-def _state_key(node: ProcessNode) -> bytes:
+def state_key_of(node: ProcessNode) -> bytes:
     """Needs a process of its own, because SoftHSM reads its configuration once."""
     os.environ.update(node.environment)
     token = hsm_settings(node_toml.load(node.config))

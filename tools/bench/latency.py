@@ -279,16 +279,17 @@ def table(name: str, waits: list[Wait], argon2_s: float) -> str:
 def main(
     *,
     other: Annotated[
-        str | None, typer.Option(help="Also measure this commit, or this checkout with a .venv.")
+        str | None,
+        typer.Option(description="Also measure this commit, or this checkout with a .venv."),
     ] = None,
     calls: Annotated[
-        int, typer.Option(min=1, max=160, help="Accounts of each phone; 16 cover every shard.")
+        int, typer.Option(ge=1, le=160, description="Accounts of each phone; 16 cover every shard.")
     ] = 3,
     brief: Annotated[
-        bool, typer.Option("--brief", help="Only the mean waits, also with two dead nodes.")
+        bool, typer.Option("--brief", description="Only the mean waits, also with two dead nodes.")
     ] = False,
     folder: Annotated[
-        Path, typer.Option(file_okay=False, help="For all data; on a real disk.")
+        Path, typer.Option(file_okay=False, description="For all data; on a real disk.")
     ] = Path("target/bench"),
 ) -> None:
     """Measure `recover` on a new device and `register`, as multiples of the physical limit."""

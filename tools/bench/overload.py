@@ -290,27 +290,40 @@ def rows(runs: Iterable[OverloadRun]) -> list[list[str]]:
 
 def main(
     *,
-    bottleneck: Annotated[list[Bottleneck] | None, typer.Option(help="By default all.")] = None,
+    bottleneck: Annotated[
+        list[Bottleneck] | None, typer.Option(description="By default all.")
+    ] = None,
     load: Annotated[
-        list[float] | None, typer.Option(min=0.1, max=20, help="A multiple of the capacity.")
+        list[float] | None, typer.Option(ge=0.1, le=20, description="A multiple of the capacity.")
     ] = None,
     burst: Annotated[
-        bool, typer.Option("--burst", help="Offer a burst. Without this or --load, all loads run.")
+        bool,
+        typer.Option(
+            "--burst", description="Offer a burst. Without this or --load, all loads run."
+        ),
     ] = False,
-    seconds: Annotated[float, typer.Option(min=10, max=3600, help="Of each load.")] = Plan.seconds,
-    registrations: Annotated[bool, typer.Option(help="In place of recoveries.")] = False,
-    shards: Annotated[int, typer.Option(min=Plan.shards, max=64)] = Plan.shards,
-    workers: Annotated[int, typer.Option(min=1, max=Plan.shards, help="Of each node.")] = 1,
-    proxy: Annotated[bool, typer.Option(help="Put a TCP proxy before each node.")] = False,
-    other: Annotated[str | None, typer.Option(help="Also measure this commit or checkout.")] = None,
-    side_by_side: Annotated[
-        bool, typer.Option(help="Run both builds at the same time, if the machine has the cores.")
-    ] = False,
-    sdk: Annotated[str | None, typer.Option(help="Use this commit's or checkout's SDK.")] = None,
-    capacity: Annotated[
-        float | None, typer.Option(min=0.1, help="In calls/s, if an earlier run has found it.")
+    seconds: Annotated[
+        float, typer.Option(ge=10, le=3600, description="Of each load.")
+    ] = Plan.seconds,
+    registrations: Annotated[bool, typer.Option(description="In place of recoveries.")] = False,
+    shards: Annotated[int, typer.Option(ge=Plan.shards, le=64)] = Plan.shards,
+    workers: Annotated[int, typer.Option(ge=1, le=Plan.shards, description="Of each node.")] = 1,
+    proxy: Annotated[bool, typer.Option(description="Put a TCP proxy before each node.")] = False,
+    other: Annotated[
+        str | None, typer.Option(description="Also measure this commit or checkout.")
     ] = None,
-    folder: Annotated[Path, typer.Option(file_okay=False, help="For all data.")] = Path(
+    side_by_side: Annotated[
+        bool,
+        typer.Option(description="Run both builds at the same time, if the machine has the cores."),
+    ] = False,
+    sdk: Annotated[
+        str | None, typer.Option(description="Use this commit's or checkout's SDK.")
+    ] = None,
+    capacity: Annotated[
+        float | None,
+        typer.Option(ge=0.1, description="In calls/s, if an earlier run has found it."),
+    ] = None,
+    folder: Annotated[Path, typer.Option(file_okay=False, description="For all data.")] = Path(
         "target/bench"
     ),
 ) -> None:

@@ -116,3 +116,27 @@ def _media(path: Path, size: int, rng: random.Random, canary: str) -> None:
                 piece = canary.encode() + piece[len(canary.encode()) :]
             file.write(piece)
             left -= len(piece)
+
+
+def small_file(folder: Path, number: int) -> Path:
+    """The path of one of the files that `make_small_files` writes."""
+    return folder / f"{number // 5_000}/folder-{number // 100}/note-{number}"
+
+
+def make_small_files(folder: Path, count: int, max_bytes: int = 15_000) -> None:
+    """Write random files, a hundred into each subfolder."""
+    for number in range(count):
+        path = small_file(folder, number)
+        if not number % 100:
+            path.parent.mkdir(parents=True)
+        path.write_bytes(os.urandom(number * 7_919 % max_bytes))
+
+
+def make_photos(folder: Path, mib: int) -> None:
+    """Write random files of 1 to 6 MiB into a new folder."""
+    folder.mkdir()
+    left, number = mib * MIB, 0
+    while left:
+        size = min(left, random.Random(number).randrange(MIB, 6 * MIB))  # noqa: S311
+        (folder / f"photo-{number}.jpg").write_bytes(os.urandom(size))
+        left, number = left - size, number + 1

@@ -117,8 +117,8 @@ async def log_in_until(vault: Vault, end: asyncio.Future[float]) -> Tally:
 
     async with phones.session, asyncio.TaskGroup() as logins:
         while not end.done():
-            vault.accounts.turn += 1
-            logins.create_task(log_in(vault.accounts.turn))
+            vault.accounts.login_number += 1
+            logins.create_task(log_in(vault.accounts.login_number))
             await asyncio.wait([end], timeout=1 / CATCH_UP_LOGINS_PER_S)
     return tally
 

@@ -17,10 +17,13 @@ from tools.guess_search.values import (
     Charge,
     Delete,
     Expire,
+    Hide,
     Prove,
+    Purge,
     Record,
     Registration,
     Row,
+    Undo,
     Value,
     epoch_of,
     is_made_up,
@@ -110,7 +113,8 @@ class Forger:
             yield _Snapshot(shown), model.install(epoch, row, shown, complete=complete)[0]
         full_list = tuple(f"filler {number}" for number in range(model.limit))
         for record in self._records((*short_lists, (LOGIN,), full_list)):
-            if not record.last_proof and (not record.active or record.active.id_matches):
+            key = record.shown.active
+            if not record.shown.last_proof and (not key or key.id_matches):
                 for command in self._commands(record, (NEW_GUESS, *row.ids[:1])):
                     step = _ForgedCommand(command, record)
                     yield step, model.apply(epoch, record, row, command).row
@@ -122,13 +126,25 @@ class Forger:
         ):
             if is_possible(record := Record(era, active, None, attempts, last)):
                 yield record
+                yield from self._after_deletion(record)
         for era, pending in product(self._eras, (None, *self._made)):
             if is_possible(record := Record(era, None, pending)):
                 yield record
 
+    def _after_deletion(self, record: Record) -> Iterator[Record]:
+        """Yield the record with its key hidden, and after an undo, in a late era of this life."""
+        era = max(record.era, self._epoch * ERAS_IN_AN_EPOCH + 4)
+        hidden = record.hide(era)
+        yield from (hidden, hidden.shown)
+        if not record.attempts and not record.last_proof:
+            with_pending = (replace(hidden, pending=each) for each in self._made)
+            yield from filter(is_possible, with_pending)
+
     def _commands(self, record: Record, attempts: tuple[Attempt, ...]) -> Iterator[Command]:
         yield from (Charge(record.era, attempt) for attempt in attempts)
-        yield from (Expire(record.era), Delete(record.era))
+        yield from (Expire(record.era), Delete(record.era), Hide(record.era))
+        if record.hidden and (key := record.hidden.active):
+            yield from (Undo(record.era, key.id), Purge(record.era, key.id))
         if record.active:
             yield from (Prove(record.active.id, proof) for proof in self._proofs)
         if record.pending:

@@ -19,6 +19,7 @@ from tools.guess_search.values import (
     Record,
     Registration,
     Row,
+    Undo,
     Value,
     is_made_up,
 )
@@ -36,6 +37,8 @@ LOGINS: Final = ("login 1", "login 2")
 LATE_PROOF: Final = "a proof is replayed in a later era"
 LOCK: Final = "the account is locked"
 GUESS_AFTER_RESTORE: Final = "the attacker uses every guess that a restore leaves"
+UNDO_AFTER_GUESS: Final = "the deletion of a key with counted guesses is undone"
+UNDO_AFTER_END: Final = "an undo names a registration that has ended"
 
 
 class State(Value, frozen=True):
@@ -49,7 +52,7 @@ class State(Value, frozen=True):
     """The registrations that have ended, or that a restore has left behind."""
     signed: tuple[Proof, ...] = ()
     proofs: int = 0
-    """How many the owner has signed for the active registration, in this life of the vault."""
+    """How many the owner has signed for the active or hidden registration, in this life."""
     guesses: int = 0
     """The attacker's charges for that registration in this life."""
 
@@ -64,7 +67,7 @@ class HonestGuesses(ShortestPathSearch[State]):
             f"guesses, L={model.limit}",
             model,
             reachable=bound - len(LOGINS),
-            attacks=(LATE_PROOF, LOCK, GUESS_AFTER_RESTORE),
+            attacks=(LATE_PROOF, LOCK, GUESS_AFTER_RESTORE, UNDO_AFTER_GUESS, UNDO_AFTER_END),
         )
         self.model = model
 
@@ -79,7 +82,7 @@ class HonestGuesses(ShortestPathSearch[State]):
     def steps(self, state: State) -> Iterator[tuple[Step, State]]:
         """The log applies a command, a client makes something, or the vault is restored."""
         record = state.record
-        attempts = (honest_log.new_guess(*record.attempts), *LOGINS[: len(state.signed) + 1])
+        attempts = (honest_log.new_guess(*record.shown.attempts), *LOGINS[: len(state.signed) + 1])
         proofs = (*state.signed, *_proofs_after_the_backup(state))
         for command in honest_log.commands(record, state.made, attempts, proofs):
             after = self._apply(state, command)
@@ -96,14 +99,19 @@ class HonestGuesses(ShortestPathSearch[State]):
         record, row, status, _ = self.model.apply(state.epoch, before, state.row, command)
         if isinstance(command, Prove) and status is OutcomeStatus.SAME:
             self.meet(LATE_PROOF)
+        if isinstance(command, Undo):
+            self._note_undo(state, command, status)
         if status is not OutcomeStatus.DONE:
             return state
         state = replace(state, record=record, row=row)
         if isinstance(command, Charge) and command.attempt not in LOGINS:
             return self._counted(state, 1, command)
-        if record.active == before.active:
+        if record.hidden and len(record.hidden.attempts) >= self.model.limit:
+            raise CounterexampleError("a deletion saves no exhausted key from its lock", command)
+        before = before.shown
+        if record.shown.active == before.active:
             return state
-        if record.active in state.ended:
+        if record.shown.active in state.ended:
             raise CounterexampleError("a registration that has ended never returns", command)
         if isinstance(command, Expire):
             if len(before.attempts) < self.model.limit:
@@ -112,17 +120,23 @@ class HonestGuesses(ShortestPathSearch[State]):
         ended = state.ended | {before.active} if before.active else state.ended
         return replace(state, ended=ended, proofs=0, guesses=0)
 
+    def _note_undo(self, state: State, command: Undo, status: OutcomeStatus) -> None:
+        if status is OutcomeStatus.DONE and state.guesses:
+            self.meet(UNDO_AFTER_GUESS)
+        if any(each.id == command.registration for each in state.ended):
+            self.meet(UNDO_AFTER_END)
+
     def _restore(self, state: State) -> State:
         record, row = self.model.restore(1, state.record)
-        ended = frozenset(each for each in state.made if each != record.active)
+        ended = frozenset(each for each in state.made if each != record.shown.active)
         state = State(1, record, row, state.made, ended, state.signed)
         # A listed attempt is evaluated without a charge.
-        listed = sum(each not in LOGINS and not is_made_up(each) for each in record.attempts)
+        listed = sum(each not in LOGINS and not is_made_up(each) for each in record.shown.attempts)
         return self._counted(state, listed, honest_log.RESTORE) if listed else state
 
     def _counted(self, state: State, guesses: int, step: Step) -> State:
         """Add guesses, and check them against the part of the bound that belongs to this life."""
-        limit, active = self.model.limit, state.record.active
+        limit, active = self.model.limit, state.record.shown.active
         state = replace(state, guesses=state.guesses + guesses)
         restores = int(bool(active and active.birth_era < state.epoch * ERAS_IN_AN_EPOCH))
         allowed = most_guesses(Situation(limit=limit, proofs=state.proofs, restores=restores))

@@ -30,6 +30,8 @@ SNAPSHOT: Final = "The second node installs a snapshot"
 MISSED_PROOF: Final = "a snapshot brings a proof that the node has missed"
 STALE_SEAT: Final = "a new node asks a seat that lists attempts from before a proof"
 LOGIN_AFTER_RESTORE: Final = "the owner logs in after a restore"
+HIDDEN_KEY: Final = "a snapshot brings a hidden key"
+LOGIN_AFTER_UNDO: Final = "the owner logs in after an undo"
 
 
 class Node(Value, frozen=True):
@@ -53,7 +55,7 @@ class HonestLedgers(ShortestPathSearch[State]):
     """Lets the owner log in from every state, at every node that has caught up."""
 
     def __init__(self, model: Model) -> None:
-        attacks = (MISSED_PROOF, STALE_SEAT, LOGIN_AFTER_RESTORE)
+        attacks = (MISSED_PROOF, STALE_SEAT, LOGIN_AFTER_RESTORE, HIDDEN_KEY, LOGIN_AFTER_UNDO)
         super().__init__(f"the owner's login, L={model.limit}", model, reachable=0, attacks=attacks)
         self.model = model
 
@@ -68,12 +70,13 @@ class HonestLedgers(ShortestPathSearch[State]):
     def steps(self, state: State) -> Iterator[tuple[Step, State]]:
         """The log applies a command, the second node falls behind or returns, or all is lost."""
         record = state.first.record
-        proven = [record.last_proof.attempt] if record.last_proof else []
-        new = honest_log.new_guess(*record.attempts, *proven, *state.second.row.ids)
+        shown = record.shown
+        proven = [shown.last_proof.attempt] if shown.last_proof else []
+        new = honest_log.new_guess(*shown.attempts, *proven, *state.second.row.ids)
         self._log_in(state.epoch, state.first, new)
         if state.second_follows:
             self._log_in(state.epoch, state.second, new)
-        for command in honest_log.commands(record, state.made, [new, *proven], _proofs(record)):
+        for command in honest_log.commands(record, state.made, [new, *proven], _proofs(shown)):
             first, second = self._apply(state.epoch, state.first, command), state.second
             if state.second_follows:
                 second = self._apply(state.epoch, second, command)
@@ -103,6 +106,8 @@ class HonestLedgers(ShortestPathSearch[State]):
             raise CounterexampleError(NO_ALARM, SNAPSHOT)
         if row.proved and row.proved != before.proved:
             self.meet(MISSED_PROOF)
+        if record.hidden:
+            self.meet(HIDDEN_KEY)
         return replace(state, second=Node(record, row), second_follows=True)
 
     def _replace(self, state: State) -> Iterator[tuple[Step, State]]:
@@ -137,6 +142,8 @@ class HonestLedgers(ShortestPathSearch[State]):
             raise CounterexampleError(promise, f"The owner logs in at a node that has {node.row}")
         if epoch:
             self.meet(LOGIN_AFTER_RESTORE)
+        if record.list_era is not None:
+            self.meet(LOGIN_AFTER_UNDO)
 
     def shape(self, state: State) -> Hashable:
         """Attempts are alike, so they are numbered in the order in which they appear."""
@@ -146,8 +153,9 @@ class HonestLedgers(ShortestPathSearch[State]):
             return attempt if is_made_up(attempt) else numbers.setdefault(attempt, len(numbers))
 
         def of_node(node: Node) -> Hashable:
-            record, row = node.record, node.row
+            record, row = node.record.shown, node.row
             return (
+                (bool(node.record.hidden), record.list_era),
                 (record.era, record.active, record.pending, record.locked, row.floor, row.current),
                 *(tuple(map(number, listed)) for listed in (record.attempts, row.ids)),
                 *(p and (p.era, number(p.attempt)) for p in (record.last_proof, row.proved)),

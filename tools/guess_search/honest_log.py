@@ -15,9 +15,12 @@ from tools.guess_search.values import (
     Charge,
     Delete,
     Expire,
+    Hide,
     Prove,
+    Purge,
     Register,
     Registration,
+    Undo,
     is_made_up,
 )
 
@@ -29,7 +32,8 @@ if TYPE_CHECKING:
 NAMES: Final = "AB"
 """The registrations that clients make, in this order."""
 LAST_ERA: Final = 5
-"""A search leaves out the states after this era. Two keys and two proofs fit in before it."""
+"""A search leaves out the states after this era. Two proofs fit in before it, together with a
+second key or with a deletion and its undo."""
 RESTORE: Final = "The vault is restored from a backup of this state"
 """Every backup once was the present state, so the search need not keep earlier states."""
 
@@ -55,15 +59,16 @@ def new_registrations(
 
 def commands(
     record: Record,
-    made: Iterable[Registration],
+    made: tuple[Registration, ...],
     new_attempts: Iterable[Attempt],
     proofs: Iterable[Proof],
 ) -> Iterator[Command]:
     """Yield the commands that a liar can propose, given what clients have made and signed."""
-    attempts = [each for each in (*new_attempts, *record.attempts) if not is_made_up(each)]
+    attempts = [each for each in (*new_attempts, *record.shown.attempts) if not is_made_up(each)]
     for era in range(max(0, record.era - 1), record.era + 1):
         yield from (Charge(era, attempt) for attempt in dict.fromkeys(attempts))
-        yield from (Expire(era), Delete(era))
+        yield from (Expire(era), Delete(era), Hide(era))
+        yield from (kind(era, each.id) for kind in (Undo, Purge) for each in made)
     for registration in made:
         yield from (Register(registration), Activate(registration.id))
     yield from (Prove(proof.registration, proof) for proof in proofs)

@@ -8,7 +8,17 @@ from msgspec.structs import replace
 
 from cluster.state_machine.commands import OutcomeStatus
 from tools.guess_search.guards import Guard
-from tools.guess_search.values import Activate, Charge, Delete, Expire, Prove, Row
+from tools.guess_search.values import (
+    Activate,
+    Charge,
+    Delete,
+    Expire,
+    Hide,
+    Prove,
+    Purge,
+    Row,
+    Undo,
+)
 
 if TYPE_CHECKING:
     from tools.guess_search.guards import Rules
@@ -29,10 +39,13 @@ def after_command(
             return _charge(rules, row, record, attempt)
         case Prove(_, proof), OutcomeStatus.DONE:
             return _prove(rules, row, record, proof)
-        case Expire(), OutcomeStatus.DONE:
+        case Expire() | Purge(), OutcomeStatus.DONE:
             return _ended(rules, row), False
-        case Delete(), OutcomeStatus.DONE:
-            return _ended(rules, row, record.era), False
+        case Delete() | Hide(), OutcomeStatus.DONE:
+            is_kept = record.hidden and rules.has(Guard.LEDGER_KEEPS_HIDDEN)
+            return row if is_kept else _ended(rules, row, record.era), False
+        case Undo(), OutcomeStatus.DONE if not rules.has(Guard.LEDGER_IGNORES_UNDO):
+            return replace(row, ids=record.attempts), False
         case _:
             return row, False
 
@@ -41,6 +54,8 @@ def after_snapshot(rules: Rules, row: Row, record: Record | None, *, complete: b
     """Update the row for a snapshot with this record (crypto.md, Ledger and snapshots)."""
     if record is None:
         return _ended(rules, row), False
+    if rules.has(Guard.SNAPSHOT_HIDDEN):
+        record = record.shown
     if not record.active:
         pending = record.pending if rules.has(Guard.SNAPSHOT_PENDING) else None
         return _ended(rules, row, pending.birth_era if pending else record.era), False
@@ -132,6 +147,7 @@ def _is_valid(rules: Rules, row: Row) -> bool:
 
 def derived_row(record: Record) -> Row:
     """Return the row with which a node begins for a restored record (restore.md, Ledgers)."""
+    record = record.shown
     if not record.active:
         return Row(record.era)
     return Row(record.active.birth_era + 1, record.active, None, record.attempts)

@@ -175,7 +175,7 @@ def _expect(**pairs: tuple[object, object]) -> None:
 
 
 def _ids_match(record: Record) -> bool:
-    return all(each.id_matches for each in (record.active, record.pending) if each)
+    return all(each.id_matches for each in (record.shown.active, record.pending) if each)
 
 
 def _read_again(record: records.Record) -> records.Record:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import hashlib
 from functools import cache
-from typing import Final, assert_never
+from typing import Any, Final, assert_never
 from uuid import UUID
 
+from msgspec.structs import astuple
+
 from cluster.state_machine import commands, ledger, record
+from cluster.state_machine.sign_ins import SignIns
 from cluster.types import EPOCH_SPAN
 from quorumvault_engines import identifiers
 from quorumvault_engines._engines import ed25519_public_key, ed25519_sign
@@ -17,6 +20,8 @@ CLUSTER_ID: Final = UUID(int=7)
 RECORD_ID: Final = bytes(range(32))
 SEALED: Final = b"\x01" + bytes(339)
 """The state machine stores a sealed registration without opening it."""
+DELETED_MS: Final = 1_000
+"""The time of every deletion. It decides only when a leader proposes the purge."""
 
 
 def _digest(purpose: str, name: str) -> bytes:
@@ -74,7 +79,16 @@ def real_record(model: values.Record) -> record.Record:
     if proof := model.last_proof:
         last = record.LastProof(real_attempt(proof.attempt), _era(proof.era), _signature(proof))
     era, attempts = _era(model.era), tuple(map(real_attempt, model.attempts))
-    return record.Record(era + 1, era, active, pending, attempts, last, model.locked)
+    plain = record.Record(era + 1, era, active, pending, attempts, last, model.locked)
+    fields: tuple[Any, ...] = astuple(plain)
+    if model.hidden and (key := real_record(model.hidden)).active:
+        kept = key.attempts, key.last_proof, SignIns(), _era(model.hidden.first_era)
+        fields += (record.Hidden(key.active, *kept, DELETED_MS),)
+        return record.HiddenRecord(*fields)
+    if model.list_era is None:
+        return plain
+    fields += (SignIns(), None, _era(model.list_era))
+    return record.UndoneRecord(*fields)
 
 
 @cache
@@ -107,5 +121,10 @@ def real_command(model: values.Command) -> commands.RecordCommand:
             return commands.Expire(RECORD_ID, _era(era))
         case values.Delete(era):
             return commands.Delete(RECORD_ID, _era(era))
+        case values.Hide(era):
+            return commands.Hide(RECORD_ID, _era(era), DELETED_MS)
+        case values.Undo(era, covered) | values.Purge(era, covered):
+            kind = commands.Undo if isinstance(model, values.Undo) else commands.Purge
+            return kind(RECORD_ID, _era(era), real_id(covered))
         case _ as unreachable:
             assert_never(unreachable)

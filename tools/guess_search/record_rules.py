@@ -17,9 +17,12 @@ from tools.guess_search.values import (
     Charge,
     Delete,
     Expire,
+    Hide,
     Prove,
+    Purge,
     Record,
     Register,
+    Undo,
 )
 
 if TYPE_CHECKING:
@@ -44,6 +47,12 @@ def apply(rules: Rules, record: Record, command: Command) -> Answer:
             return _expire(rules, record, command)
         case Delete():
             return _delete(record, command)
+        case Hide():
+            return _hide(rules, record, command)
+        case Undo():
+            return _undo(rules, record, command)
+        case Purge():
+            return _purge(record, command)
         case _ as unreachable:
             assert_never(unreachable)
 
@@ -90,7 +99,12 @@ def _prove(rules: Rules, record: Record, command: Prove) -> Answer:
         return record, OutcomeStatus.SUPERSEDED
     if not active.accepts(proof) and rules.has(Guard.PROOF_SIGNATURE):
         return record, OutcomeStatus.REJECTED
-    return replace(record, era=record.era + 1, attempts=(), last_proof=proof), OutcomeStatus.DONE
+    after = replace(record, attempts=(), last_proof=proof)
+    return _with_new_list(after, record.era + 1), OutcomeStatus.DONE
+
+
+def _with_new_list(record: Record, era: int) -> Record:
+    return replace(record, era=era, list_era=None if record.list_era is None else era)
 
 
 def _expire(rules: Rules, record: Record, command: Expire) -> Answer:
@@ -100,16 +114,54 @@ def _expire(rules: Rules, record: Record, command: Expire) -> Answer:
     return Record(record.era + 1, pending=record.pending, locked=True), OutcomeStatus.DONE
 
 
-def _delete(record: Record, command: Delete) -> Answer:
-    if not (record.active or record.pending or record.locked):
+def _delete(record: Record, command: Delete | Hide) -> Answer:
+    if not (record.active or record.hidden or record.pending or record.locked):
         return record, OutcomeStatus.SAME
     if command.era != record.era:
         return record, OutcomeStatus.STALE
     return Record(record.era + 1), OutcomeStatus.DONE
 
 
+def _hide(rules: Rules, record: Record, command: Hide) -> Answer:
+    if not (record.active or record.pending or record.locked):
+        return record, OutcomeStatus.SAME
+    shown = record.shown
+    is_full = len(shown.attempts) >= rules.limit and rules.has(Guard.HIDE_WITH_GUESSES)
+    if command.era != record.era or not shown.active or is_full:
+        return _delete(record, command)
+    return shown.hide(record.era + 1), OutcomeStatus.DONE
+
+
+def _is_hidden(record: Record, command: Undo | Purge) -> bool:
+    key = record.hidden.active if record.hidden else None
+    return key is not None and key.id == command.registration
+
+
+def _undo(rules: Rules, record: Record, command: Undo) -> Answer:
+    if record.active and record.active.id == command.registration:
+        return record, OutcomeStatus.SAME
+    if not _is_hidden(record, command):
+        return record, OutcomeStatus.CONFLICT
+    if command.era != record.era:
+        return record, OutcomeStatus.STALE
+    attempts = record.shown.attempts if rules.has(Guard.UNDO_KEEPS_LIST) else ()
+    after = replace(record.shown, era=record.era + 1, pending=None, attempts=attempts)
+    return after, OutcomeStatus.DONE
+
+
+def _purge(record: Record, command: Purge) -> Answer:
+    if not _is_hidden(record, command) or command.era != record.era:
+        return record, OutcomeStatus.SAME
+    return Record(record.era + 1, pending=record.pending), OutcomeStatus.DONE
+
+
 def restored(rules: Rules, record: Record) -> Record:
     """Return a backup's record as the life of `rules` begins with it (restore.md, Records)."""
+    if record.hidden:
+        shown = restored(rules, record.shown)
+        if not rules.has(Guard.RESTORE_FILLS_HIDDEN):
+            shown = replace(shown, attempts=record.hidden.attempts)
+        return shown.hide(shown.era)
     era = record.era
     if rules.has(Guard.RESTORE_LIFTS_ERA):
         era = rules.epoch * ERAS_IN_AN_EPOCH + era % ERAS_IN_AN_EPOCH
@@ -120,20 +172,21 @@ def restored(rules: Rules, record: Record) -> Record:
         kept = attempts[spent:]
         made_up = (f"{MADE_UP}{number}" for number in count())
         attempts = (*islice((each for each in made_up if each not in kept), spent), *kept)
-    return Record(era, record.active, pending, attempts, None, record.locked)
+    return _with_new_list(replace(record, pending=pending, attempts=attempts, last_proof=None), era)
 
 
 def is_possible(record: Record) -> bool:
     """Whether some commands lead to this record. A node refuses a snapshot with any other."""
+    record = record.shown
     active, pending, last = record.active, record.pending, record.last_proof
-    if pending and (pending.birth_era > record.era or pending == active):
+    if pending and (pending.birth_era > record.era or (active and pending.id == active.id)):
         return False
     if not active:
         return not record.attempts and not last
-    if record.locked or active.birth_era >= record.era:
+    if record.locked or not active.birth_era < record.first_era <= record.era:
         return False
     return not last or (
-        last.era + 1 == record.era
+        last.era + 1 == record.first_era
         and last.era > active.birth_era
         and last.attempt not in record.attempts
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 ERAS_IN_AN_EPOCH: Final = 100
 """More than any search uses. Era 103 is era 3 after the first restore."""
@@ -82,14 +83,35 @@ class Record(Value, frozen=True):
     attempts: tuple[Attempt, ...] = ()
     last_proof: Proof | None = None
     locked: bool = False
+    list_era: int | None = None
+    """The era in which the list began, if a deletion has hidden the key since its activation."""
+    hidden: Record | None = None
+    """What an undo brings back, without an era and a pending registration."""
+
+    @property
+    def shown(self) -> Record:
+        """The record with its hidden key, if it has one, as the active key."""
+        return replace(self.hidden, era=self.era, pending=self.pending) if self.hidden else self
+
+    @property
+    def first_era(self) -> int:
+        """The era that began with the last activation, proof or restore."""
+        return self.era if self.list_era is None else self.list_era
+
+    def hide(self, era: int) -> Record:
+        """Return a deleted record of this era, in which the active key is hidden."""
+        return Record(era, hidden=replace(self, era=0, pending=None, list_era=self.first_era))
 
     def __str__(self) -> str:
+        if self.hidden:
+            return f"{self.shown}; the key is hidden"
         parts = [
             f"era {self.era}",
             f"active registration {self.active}" if self.active else "no active registration",
             f"pending registration {self.pending}" if self.pending else "",
             f"attempts [{', '.join(self.attempts)}]" if self.attempts else "",
             str(self.last_proof or ""),
+            "" if self.list_era is None else f"a list that began in era {self.list_era}",
             "a lock" if self.locked else "",
         ]
         return f"a record with {'; '.join(filter(None, parts))}"
@@ -161,7 +183,7 @@ class Expire(Value, frozen=True):
 
 
 class Delete(Value, frozen=True):
-    """The command that deletes an account's key."""
+    """The command that deletes an account's key finally."""
 
     era: int
 
@@ -169,7 +191,36 @@ class Delete(Value, frozen=True):
         return f"Delete in era {self.era}"
 
 
-Command = Register | Activate | Charge | Prove | Expire | Delete
+class Hide(Value, frozen=True):
+    """The command that deletes an account's key, so that an undo can bring it back."""
+
+    era: int
+
+    def __str__(self) -> str:
+        return f"Hide in era {self.era}"
+
+
+class Undo(Value, frozen=True):
+    """The command that makes a hidden registration active again."""
+
+    era: int
+    registration: RegistrationId
+
+    def __str__(self) -> str:
+        return f"Undo for {self.registration.name} in era {self.era}"
+
+
+class Purge(Value, frozen=True):
+    """The command that erases a hidden registration. In the model, it is always due."""
+
+    era: int
+    registration: RegistrationId
+
+    def __str__(self) -> str:
+        return f"Purge {self.registration.name} in era {self.era}"
+
+
+Command = Register | Activate | Charge | Prove | Expire | Delete | Hide | Undo | Purge
 
 
 def epoch_of(era: int) -> int:

@@ -89,6 +89,32 @@ If a large tenant loses a key in over 6 % of its logins on ordinary days, `Guess
 without an attack. In that case, silence the alert for that tenant and for `unknown`, and add a copy
 of it with another name and higher factors to your own rules. A site with Compose loads every file
 `prometheus/*rules.yml` in its folder.
+
+## Removals
+
+A *removal* is the deletion of a key, final or not, or its replacement by a new password or key. \
+These do not count:
+
+- a request that finds no key or only a hidden one, and a move to a new vault;
+- the tenant `quorumvault-probe`, and accounts whose names begin with `probe-`, `load-`, `drill-` \
+or `bench-`.
+
+[MassDeletion](../runbooks/MassDeletion.md) pages if a tenant's removals exceed either limit of a \
+row. The vault does not know how many keys a tenant has, so the logins stand for its size.
+
+| within | limit by the tenant's logins in that time | limit by the keys of the whole vault |
+|---|---|---|
+| 20 minutes | 30, plus ten for each login | 30, plus one for every 5,000 keys |
+| three hours | 30, plus ten for each login | 30, plus one for every 500 keys |
+
+The windows move every five minutes. The node that was asked counts a removal, and forgets its \
+counts when it restarts. Nodes of 0.10.0 count nothing.
+
+A daily job that erases closed accounts pages only on its first day. After that, it may remove up \
+to twice as many keys as in the same hour of the day before, but at most one in 500 of the vault's \
+keys. It pages again if its deletions were undone. \
+`cluster status` and the console do not know the day before, and show their alarm each time. \
+Spread a larger or rarer job over more time, or silence the alert for its tenant while it runs.
 """
 _SECTIONS: Final = {
     "page": "## Alerts that page\n\nEach runbook says when its alert fires. The condition must "

@@ -36,6 +36,7 @@ on a running node returns the same API as OpenAPI 3.1. The client protocol has
 _PROBLEMS: Final = """Every failure is `application/problem+json` (RFC 9457) with the fields `type`
 (`urn:quorumvault:problem:<code>`), `title`, `status`, `code`, `detail` (the field or the cause, and
 the next step), `retryable`, `charged`, and `guesses_remaining` if it is known.
+If a token is refused, `check` names the part of it that has failed, such as `exp`.
 Only 429, 500 and 503 are retryable.
 The statuses 429 and 503 have a `Retry-After`. It is 0 if `busy` refuses an attempt that may be a
 [late copy](../spec/state-machine.md#late-copies): send the request again at once. A request that

@@ -214,6 +214,8 @@ def _block(parts: list[str]) -> str:
 
 
 def _value(value: object) -> str:
+    if value is ...:
+        return "..."
     if isinstance(value, enum.Enum):
         return f"{type(value).__name__}.{value.name}"
     named = (name for name, each in public("quorumvault.backup").items() if each is value)

@@ -36,10 +36,16 @@ EXPECTED: Final = {
     "deleted before the backup": "none",
     "locked after the backup": "locked",
     "deleted after the backup": "none",
+    "erased after the backup": "none",
     "new password after the backup": AFTER_RESTORE,
     STOLEN: AFTER_RESTORE,
 }
 """Accounts, and what `Users.left` says after the restore."""
+AFTER_UNDO: Final = {
+    "deleted before the backup": AFTER_RESTORE,
+    "deleted after the backup": AFTER_RESTORE,
+    "erased after the backup": "none",
+}
 STOPPED_ITSELF: Final = 70
 
 
@@ -123,6 +129,7 @@ class Drill:
         await users.guess("locked after the backup", LIMIT)
         await users.guess(STOLEN, STOLEN_GUESSES)
         await users.phone("deleted after the backup").delete()
+        await users.phone("erased after the backup").delete(final=True)
         await users.phone(changed).change_password(password_of(changed), "another password")
         await self._phone.recover(password_of("phone"))  # its receipt is now beyond the backup
         await users.until_locked("locked after the backup")
@@ -131,12 +138,19 @@ class Drill:
         users, sample = self.users, self.accounts[:SAMPLE]
         for account, wanted in EXPECTED.items():
             self.expect(f"account '{account}'", await users.left(account), wanted)
+        for account, wanted in AFTER_UNDO.items():
+            self.expect(f"account '{account}' after an undo", await users.undo(account), wanted)
         left = set(await for_all(users.left, sample))
         self.expect(f"guesses of {len(sample)} accounts that had ten", left, {AFTER_RESTORE})
         self.expect(
             "the last guess recovers its key", await users.recovers("one guess left"), wanted=True
         )
-        everyone = [*self.accounts, *saved, "new password after the backup"]
+        everyone = [
+            *self.accounts,
+            *saved,
+            "new password after the backup",
+            "deleted after the backup",
+        ]
         with self.timed(f"recover {len(everyone):,} keys"):
             back = await users.recover_many(everyone)
         self.expect("keys of the backup that came back", back, len(everyone))

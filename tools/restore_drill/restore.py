@@ -71,7 +71,7 @@ def set_aside(cluster: ProcessCluster, number: int, folder: Path) -> ProcessNode
         shutil.copy2(pair / name, folder)
     config = node.config.read_text()
     for former in (node.folder, pair):
-        config = config.replace(json.dumps(f"{former}/")[:-1], json.dumps(f"{folder}/")[:-1])
+        config = config.replace(f'"{former}/', f'"{folder}/')
     copy.config.write_text(config)
     copy.use_token_dir()
     return copy

@@ -118,6 +118,12 @@ class Users:
         status = await self.phone(account).status()
         return status.guesses_remaining if status.state == "active" else status.state
 
+    async def undo(self, account: str) -> int | str | None:
+        """Try to undo the deletion of its key, and return what is `left` then."""
+        with suppress(NotRegistered):
+            await self.phone(account).undo_deletion()
+        return await self.left(account)
+
     async def until_locked(self, account: str) -> None:
         """Wait for the end of its grace period."""
         async with asyncio.timeout(PATIENCE_S):

@@ -33,7 +33,6 @@ NOT_PRODUCT = (
     "requirements/site.lock",
     "tests/*",
     "tools/*",
-    "typings/*",
     *TESTS_IN_OTHER_LANGUAGES,
 )
 """Tests, tools and prose. Every other file belongs to the product, so none can be forgotten."""

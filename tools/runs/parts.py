@@ -127,7 +127,7 @@ TESTS_IN_OTHER_LANGUAGES = (
 _EXAMPLE_CLIENT = "docs/examples/conformance_client.py"
 _ENGINE = "tests/support/deploy/engine.*"
 _APPS_PAGES = _pages(
-    "apps", "chaos-tests events file-backups identity-providers integrate python tokens"
+    "apps", "chaos-tests events file-backups identity-providers integrate python tokens undo"
 )
 _READS = {
     "engines": (
@@ -142,7 +142,7 @@ _READS = {
         "tests/support/deploy/sites.py",
     ),
     "clients": (
-        *_pages("apps", "kotlin typescript"),
+        *_pages("apps", "chaos-tests integrate kotlin typescript"),
         _EXAMPLE_CLIENT,
         *_CLIENT_DRIVERS,
         "clients/tests/java/*",
@@ -205,7 +205,8 @@ TEST_ALL = Part(
         "docs/vectors.json",
         "docs/runbooks/FilesGone.md",
         *_APPS_PAGES,
-        *_pages("apps", "kotlin typescript"),
+        *_pages("apps", "kotlin sdks typescript"),
+        "clients/tests/screens/*",
         *_pages("operate", "accounts install kubernetes"),
         *_pages("protocol", "backup-format client"),
     ),

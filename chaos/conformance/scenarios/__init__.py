@@ -4,6 +4,7 @@ from typing import Final
 
 from chaos.conformance.scenarios import (
     dishonest,
+    final_deletion,
     first_key,
     honest,
     one_proof,
@@ -27,6 +28,7 @@ SCENARIOS: Final = (
     *dishonest.SCENARIOS,
     *one_proof.SCENARIOS,
     *second_opinions.SCENARIOS,
+    *final_deletion.SCENARIOS,
     *signed_shares.SCENARIOS,
     *order.SCENARIOS,
     *first_key.SCENARIOS,

@@ -28,7 +28,7 @@ ALL: Final = len(SEATS)
 def _change(
     trial: Trial, step: str, name: str, change: Callable[[Any], object], nodes: int = ALL
 ) -> None:
-    """Nodes change one field of their answers."""
+    """Make `nodes` nodes falsify the field `name` in their answers to this step."""
 
     def lie(_: Call, answer: Answer) -> Reply:
         reply = answer()
@@ -43,7 +43,7 @@ def _flip(text: str) -> str:
 
 
 def other_evaluation(text: str) -> bytes:
-    """A `response` or KE2 whose evaluated element is a random one."""
+    """Replace the evaluation in a registration response or a KE2 with a random element."""
     return random_element() + b64u_decode(text)[32:]
 
 

@@ -1,6 +1,7 @@
-"""Checks that a client must keep when it sends the activation with the PUT of a first key.
+"""Scenarios for a client that sends a first key's PUT and activation as one request.
 
-A client that always sends the activation separately passes too.
+Such a client must still make all its checks. A client that always sends the activation separately
+passes too.
 """
 
 from __future__ import annotations

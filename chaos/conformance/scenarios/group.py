@@ -1,4 +1,4 @@
-"""Declares scenarios."""
+"""The class with which each module declares its scenarios."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Group(list[Scenario]):
-    """The scenarios of one module, with the heading and the feature that most of them have."""
+    """The scenarios of one module, with defaults for their `heading` and `feature`."""
 
     def __init__(self, heading: str = "", feature: str | None = None) -> None:
         self._heading, self._feature = heading, feature
@@ -26,7 +26,11 @@ class Group(list[Scenario]):
         needs_tls: bool = False,
         feature: str | None = None,
     ) -> Callable[[Callable[[Trial], None]], None]:
-        """Decorates the function that plays a scenario; a bare `heading` is one of client.md."""
+        """Return a decorator that adds its function to the group as a scenario.
+
+        `heading` is the anchor of the rule in the manual. If it names no page, it is in
+        protocol/client.md.
+        """
         heading, feature = heading or self._heading, feature or self._feature
         see = heading if "#" in heading else f"protocol/client.md#{heading}"
         return lambda play: self.append(

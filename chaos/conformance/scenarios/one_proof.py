@@ -1,7 +1,8 @@
 """Nodes that try to get a second proof, or a second try at the password (I6).
 
-`Trial` counts the signatures of every task, so these scenarios only provoke them. The names
-`lying-era` and `witness-*` stay as they are, because scripts select scenarios by name.
+`Trial` counts the proofs of every task, so these scenarios only tempt the client to sign again.
+The names `lying-era` and `witness-*` stay as they are, because scripts select scenarios by
+name.
 """
 
 from __future__ import annotations
@@ -30,8 +31,11 @@ ALL: Final = len(SEATS)
 SUPERSEDED: Final = problem(409, "superseded")
 
 
-def _in_turn(*lies: Callable[[Answer], Reply]) -> Fault:
-    """The first nodes that get an attempt each take one of these lies, and keep to it."""
+def _one_lie_per_node(*lies: Callable[[Answer], Reply]) -> Fault:
+    """Return a fault that gives each lie to one node, in the order in which they are asked.
+
+    A node repeats its lie in all its answers to attempts. Further nodes answer honestly.
+    """
     by_node: dict[int, Callable[[Answer], Reply]] = {}
 
     def interfere(call: Call, answer: Answer) -> Reply:
@@ -86,7 +90,11 @@ def _change(trial: Trial) -> None:
 
 
 def offer_second_try(trial: Trial, refusal: Reply) -> None:
-    """Only one node answers attempts, and all of its answers but the first one open."""
+    """Set up a node that tempts the client to try the password a second time.
+
+    Only the first node that is asked answers attempts. Its first answer looks as if the password
+    were wrong, and its later answers are correct.
+    """
     asked: list[int] = []
 
     def guess_again(call: Call, answer: Answer) -> Reply:
@@ -122,7 +130,7 @@ def _others_refuse(trial: Trial) -> None:
 
 def _lying_era(lies: tuple[Callable[[Answer], Reply], ...], trial: Trial) -> None:
     trial.given_key()
-    trial.vault.interfere = liars = _in_turn(*lies, _later_era)
+    trial.vault.interfere = liars = _one_lie_per_node(*lies, _later_era)
     trial.task("recover", "superseded")
     trial.vault.interfere = liars
     trial.task("recover", "ok", guesses=0)
@@ -153,7 +161,7 @@ def _falls_silent(trial: Trial) -> None:
         return NO_QUORUM if call.step == "proof" else liar(call, answer)
 
     trial.given_key()
-    liar = _in_turn(_later_era)
+    liar = _one_lie_per_node(_later_era)
     for _ in range(2):
         trial.vault.interfere = lie
         trial.task("recover", "unavailable")

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 SCENARIOS: Final = Group()
 
 START_HELD_S: Final = 2.0
-"""The start's answers are held back for so long, so that overlapping requests arrive first."""
+"""How long the nodes delay their answers to the first request of a registration, so that the
+client's simultaneous requests are answered first."""
 
 
 @SCENARIOS.add(
@@ -33,13 +34,13 @@ START_HELD_S: Final = 2.0
 )
 def _overtaken_status(trial: Trial) -> None:
     empty = trial.vault.serve(1, "GET", "/v1/record", None, f"Bearer {trial.vault.tokens[0]}")
-    released: list[float] = []
+    held_until: list[float] = []
 
     def overtake(call: Call, answer: Answer) -> Reply | None:
-        if call.step == "start" and not released:
+        if call.step == "start" and not held_until:
             trial.other.register(OTHER_PASSWORD.encode(), os.urandom(32))
-            released.append(time.monotonic() + START_HELD_S)
-        if not released or time.monotonic() >= released[0]:
+            held_until.append(time.monotonic() + START_HELD_S)
+        if not held_until or time.monotonic() >= held_until[0]:
             return answer()
         delay_s = START_HELD_S if call.step == "start" else 0
         return empty if call.step == "record" else replace(answer(), delay_s=delay_s)

@@ -1,4 +1,8 @@
-"""Passwords that keyboards encode differently (RFC 8265, OpaqueString), and their change."""
+"""Conformance scenarios for encoding a password and for changing it.
+
+Keyboards encode the same password differently, so a client must normalize it (RFC 8265,
+OpaqueString).
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,8 @@ _REFUSED: Final = (
     *"\u200d\u200c\u00b7\u0375\u05f3\u30fb",
     "\u0661\u06f1",
 )
-"""An example of each kind that the profile refuses after a Latin letter."""
+"""An example of each kind of character that the OpaqueString profile refuses after a Latin
+letter."""
 
 
 def _typed(trial: Trial, typed: str, prepared: str) -> None:

@@ -18,7 +18,10 @@ SCENARIOS: Final = Group("saved-attempts", feature="saved-attempts")
 
 
 def _interrupt(trial: Trial, step: str, *, guesses: int, arrives: bool = True) -> None:
-    """With so many guesses left, the right password is typed, and the client is killed."""
+    """Start a recovery with the right password, and kill the client at this step.
+
+    Before that, another device uses up all but `guesses` guesses.
+    """
     trial.given_key()
     trial.other.guess(trial.vault.limit - guesses)
     kill_at(trial, step, "recover", arrives=arrives)

@@ -1,4 +1,7 @@
-"""One node whose word must not count: for a further try, a wrong last guess or a deletion."""
+"""Scenarios in which the client must not act on the word of a single node.
+
+That node invites a further try, makes the last guess look wrong, or pretends a deletion.
+"""
 
 from __future__ import annotations
 

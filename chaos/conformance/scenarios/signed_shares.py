@@ -1,4 +1,7 @@
-"""Servers with the vault's TLS keys, and at most two of its seats, want to choose the OPRF key."""
+"""Scenarios in which an attacker tries to choose the OPRF key of a registration.
+
+The attacker has the vault's TLS keys, and at most two of its seats.
+"""
 
 from __future__ import annotations
 

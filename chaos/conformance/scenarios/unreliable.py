@@ -19,15 +19,21 @@ if TYPE_CHECKING:
 SCENARIOS: Final = Group()
 
 OUTAGE_S: Final = 60
-"""Longer than an operation may take, so a client can give up at once."""
+"""The Retry-After of a node without a quorum.
+
+It is longer than an operation may take, so a client can give up at once.
+"""
 NO_QUORUM: Final = problem(503, "no-quorum", retry_after=OUTAGE_S)
 SLOW_S: Final = 6.0
-"""Half of the time that a client waits for an answer."""
+"""The delay of a slow answer. It is half of the time that a client waits for an answer."""
 MAX_ANSWER_BYTES: Final = 65_536
 
 
 def register_and_recover(trial: Trial, reply: Reply | None, nodes: int = 1) -> None:
-    """Both must succeed although the first nodes give this reply to every request."""
+    """Check that a registration and a recovery succeed although some nodes fail.
+
+    The first `nodes` nodes that the client asks give `reply` to every request.
+    """
     for task in (trial.register, partial(trial.task, "recover", "ok")):
         trial.fault(None, lambda *_: reply, nodes=nodes)
         task()
@@ -150,7 +156,11 @@ def kill_at(
     arrives: bool = True,
     **fields: Any,
 ) -> None:
-    """The client is killed when it has sent the step, and the vault is away for this task."""
+    """Give the client a task, and kill it as soon as it has sent this step.
+
+    The vault performs the step only if `arrives` is true, and is unavailable for the rest of the
+    task.
+    """
 
     def outage(call: Call, _: Answer) -> Reply:
         return problem(503, "no-quorum", "unknown" if call.step == "attempt" else "no", OUTAGE_S)

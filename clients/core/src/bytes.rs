@@ -1,13 +1,13 @@
 //! Binary values, identifiers and secrets, with their forms in JSON.
 
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use zeroize::Zeroizing;
+use zeroize::{Zeroize, Zeroizing};
 
 /// Encodes as base64url without padding.
 pub(crate) fn base64url(bytes: &[u8]) -> String {
@@ -54,6 +54,39 @@ impl<'de, const N: usize> Deserialize<'de> for Bytes<N> {
         <[u8; N]>::try_from(&*Secret::deserialize(deserializer)?)
             .map(Self)
             .map_err(|_| D::Error::custom("a binary value has the wrong length"))
+    }
+}
+
+/// Many bytes that may be plaintext, and are wiped when dropped.
+///
+/// A `Zeroizing<Vec<u8>>` wipes its contents byte by byte, which takes longer than encrypting them.
+#[derive(Default)]
+pub struct Buffer(Vec<u8>);
+
+impl From<Vec<u8>> for Buffer {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(bytes)
+    }
+}
+
+impl Deref for Buffer {
+    type Target = Vec<u8>;
+
+    fn deref(&self) -> &Vec<u8> {
+        &self.0
+    }
+}
+
+impl DerefMut for Buffer {
+    fn deref_mut(&mut self) -> &mut Vec<u8> {
+        &mut self.0
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        self.0.clear();
+        self.0.spare_capacity_mut().zeroize();
     }
 }
 

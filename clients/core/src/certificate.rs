@@ -16,7 +16,6 @@ const URI_TAG: u8 = 0x86;
 /// The subject follows the serial number, the algorithm, the issuer and the validity.
 const SUBJECT_POSITION: usize = 4;
 
-const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 const ORGANIZATIONAL_UNIT: &[u8] = &[0x55, 0x04, 0x0B];
 const SUBJECT_ALTERNATIVE_NAME: &[u8] = &[0x55, 0x1D, 0x11];
 
@@ -54,12 +53,10 @@ pub fn check_certificate(check: CertificateCheck) -> Result<()> {
 pub struct Holder {
     /// Its vault.
     pub cluster_id: ClusterId,
-    /// The id that it shows to clients.
+    /// Its id.
     pub node: u64,
     /// None in a certificate that was issued without it.
     pub seat: Option<u64>,
-    /// Higher than `node` if the node shows clients the id of a former one.
-    own_id: u64,
 }
 
 impl Peer {
@@ -75,9 +72,7 @@ impl Peer {
         let is_in_seat = holder.seat.is_some() && holder.seat == self.seat;
         let fits = match self.node {
             // Ids only rise, so a client that was given the new id refuses the key of the old node.
-            Some(node) => {
-                node == holder.node || node == holder.own_id || (is_in_seat && holder.own_id > node)
-            }
+            Some(node) => node == holder.node || (is_in_seat && holder.node > node),
             None => is_in_seat || holder.seat.is_none() || self.seat.is_none(),
         };
         if fits && [None, Some(holder.cluster_id)].contains(&self.cluster_id) {
@@ -105,21 +100,16 @@ fn holder_of(certificate: &[u8]) -> Option<Holder> {
         cluster_id,
         node,
         seat: None,
-        own_id: node,
     };
     for part in fields.get(SUBJECT_POSITION)?.children()? {
         for attribute in part.children()? {
             let [kind, value] = attribute.children()?[..] else {
                 return None;
             };
-            match (kind.content, value.content) {
-                (ORGANIZATIONAL_UNIT, unit) => {
-                    if let Some(&[digit @ b'1'..=b'9']) = unit.strip_prefix(b"seat ") {
-                        holder.seat = Some(u64::from(digit - b'0'));
-                    }
-                }
-                (COMMON_NAME, name) => holder.own_id = decimal(name).unwrap_or(holder.own_id),
-                _ => {}
+            if kind.content == ORGANIZATIONAL_UNIT
+                && let Some(&[digit @ b'1'..=b'9']) = value.content.strip_prefix(b"seat ")
+            {
+                holder.seat = Some(u64::from(digit - b'0'));
             }
         }
     }

@@ -15,6 +15,7 @@ use crate::bytes::{SecretText, hex};
 use crate::error::{Error, ErrorKind, Result};
 use crate::key::Key;
 use reading::Readings;
+pub(crate) use reading::stand_in;
 
 /// The longest text that is read.
 pub const MAX_TEXT_BYTES: usize = 65_536;

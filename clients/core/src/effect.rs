@@ -61,7 +61,10 @@ pub enum VaultRole {
 /// Something that only the host can do.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
-#[expect(clippy::large_enum_variant, reason = "most effects are requests")]
+#[cfg_attr(
+    target_pointer_width = "64",
+    expect(clippy::large_enum_variant, reason = "most effects are requests")
+)]
 pub enum Effect {
     /// Take the lock of the state without waiting, and read it. Keep the lock until the call ends.
     Load,
@@ -210,6 +213,8 @@ pub enum EffectResult {
     Failed {
         /// The cause, without secrets.
         detail: Option<String>,
+        /// The host's own words for what has failed and why, in place of the core's and the detail.
+        description: Option<String>,
         /// Why the storage has failed. If no reason is given, its failure counts as temporary.
         reason: Option<StorageFailure>,
     },

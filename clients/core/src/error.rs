@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::bytes::Id;
 
+/// The next step if this client is too old. It suits an app as well as a script.
+pub(crate) const UPDATE: &str = "update quorumvault or the app that contains it";
+
 /// The result of everything in this crate that can fail.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -50,6 +53,13 @@ pub enum UnavailableReason {
     HsmUnavailable,
     /// Too few data centers are up.
     NoQuorum,
+}
+
+impl fmt::Display for UnavailableReason {
+    /// Writes the name that the reason has in JSON.
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
 }
 
 /// What keeps the device from a node, if waiting is unlikely to remove it.
@@ -130,6 +140,18 @@ impl PasskeyReason {
     }
 }
 
+/// Why a new password is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Weakness {
+    /// It has fewer than four characters.
+    TooShort,
+    /// It only repeats one character.
+    Repeated,
+    /// It is among the passwords that a thief tries first.
+    Common,
+}
+
 /// What went wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
@@ -203,6 +225,11 @@ pub enum ErrorKind {
         /// The cause, which decides what the app can do.
         reason: PasskeyReason,
     },
+    /// The new password is too easy to guess; nothing was sent.
+    WeakPassword {
+        /// What is wrong with it.
+        reason: Weakness,
+    },
     /// An argument cannot be used; nothing was sent.
     InvalidArgument,
     /// The app's token function failed.
@@ -223,6 +250,9 @@ impl ErrorKind {
             other_account: false,
             obstacle: None,
             earlier_guess: false,
+            check: None,
+            from_host: false,
+            advice: None,
         }))
     }
 }
@@ -251,7 +281,7 @@ pub struct ErrorDetails {
     /// What went wrong.
     #[serde(flatten)]
     pub kind: ErrorKind,
-    /// The cause and the next step, in English, for developers.
+    /// The cause and the next step, in English. A host neither edits nor parses it.
     pub message: String,
     /// Whether this call counted a guess.
     pub charged: Charged,
@@ -269,6 +299,16 @@ pub struct ErrorDetails {
     /// No guess remains, but this device has an unfinished one that may still return the key.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub earlier_guess: bool,
+    /// The check for which a node says that it has refused the token, such as `exp`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
+    /// The cause is an effect that the host has reported as failed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub from_host: bool,
+    /// The sentences of the message that follow the cause. A host that throws the exception of a
+    /// failed effect can attach them to it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
 }
 
 impl fmt::Display for Error {
@@ -283,6 +323,10 @@ impl Error {
     /// Adds a sentence to the message.
     pub(crate) fn and(mut self, sentence: &str) -> Self {
         self.message = format!("{}. {sentence}", self.message);
+        self.advice = Some(match &self.advice {
+            Some(earlier) => format!("{earlier}. {sentence}"),
+            None => sentence.into(),
+        });
         self
     }
 

@@ -208,14 +208,21 @@ impl Drop for Limit {
 
 /// The error for a result that is not the success of its effect; `what` has failed.
 pub(crate) fn failure(kind: ErrorKind, what: &str, result: &EffectResult) -> Error {
-    match result {
-        EffectResult::Failed { detail: None, .. } => kind.error(what),
-        EffectResult::Failed {
-            detail: Some(detail),
-            ..
-        } => kind.error(format!("{what}: {}", excerpt(detail))),
-        _ => ErrorKind::Internal.error(format!(
+    let EffectResult::Failed {
+        detail,
+        description,
+        ..
+    } = result
+    else {
+        return ErrorKind::Internal.error(format!(
             "{what}: the host gave the result of another kind of effect"
-        )),
-    }
+        ));
+    };
+    let mut error = match (description, detail) {
+        (Some(description), _) => kind.error(description),
+        (None, Some(detail)) => kind.error(format!("{what}: {}", excerpt(detail))),
+        (None, None) => kind.error(what),
+    };
+    error.from_host = true;
+    error
 }

@@ -42,9 +42,10 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod weak_password;
 mod wire;
 
-pub use bytes::{Bytes, ClusterId, Id, Secret, SecretText};
+pub use bytes::{Buffer, Bytes, ClusterId, Id, Secret, SecretText};
 pub use call::Call;
 pub use certificate::{CertificateCheck, Holder, Peer, check_certificate};
 pub use connection::{Connection, Endpoint, Vault};
@@ -56,7 +57,7 @@ pub use effect::{
 };
 pub use error::{
     Charged, Error, ErrorDetails, ErrorKind, Obstacle, PasskeyReason, Result, StateReason,
-    UnavailableReason, guarded,
+    UnavailableReason, Weakness, guarded,
 };
 pub use json::from_json;
 pub use key::Key;
@@ -65,4 +66,6 @@ pub use password::Password;
 pub use task::{
     MoveStatus, Operation, Outcome, Recovered, Registered, Replace, Status, Task, Typed,
 };
+#[cfg(not(target_family = "wasm"))]
+pub use wire::{DeletedKey, Timestamp};
 pub use wire::{Receipt, RecordState};

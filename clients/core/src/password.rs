@@ -16,10 +16,6 @@ use crate::error::{ErrorKind, Result};
 use crate::task::Typed;
 
 const MAX_PASSWORD_BYTES: usize = 4096;
-/// A PIN of four digits must stay possible.
-const MIN_NEW_CHARACTERS: usize = 4;
-/// The passwords and PINs that a thief tries first, in lower case.
-const COMMON_PASSWORDS: &str = include_str!("common-passwords.txt");
 /// NFC and NFD make UTF-8 at most three times as long.
 const MAX_GROWTH: usize = 3;
 const VIRAMA: u8 = 9;
@@ -84,24 +80,6 @@ impl Password {
             password.second = Some(std::mem::replace(&mut password.first, prepared));
         }
         Ok(password)
-    }
-
-    /// Refuses a new password that a thief's ten guesses would be likely to find.
-    pub(crate) fn refuse_weak(&self) -> Result<()> {
-        let length =
-            str::from_utf8(&self.first).map_or(self.first.len(), |text| text.chars().count());
-        let mut common = COMMON_PASSWORDS.split_ascii_whitespace();
-        let flaw = if length < MIN_NEW_CHARACTERS {
-            "has fewer than four characters"
-        } else if common.any(|each| each.as_bytes().eq_ignore_ascii_case(&self.first)) {
-            "is one of the most common ones"
-        } else {
-            return Ok(());
-        };
-        Err(ErrorKind::InvalidArgument.error(format!(
-            "the new password {flaw}, so a thief could guess it; nothing was changed. Choose \
-             another one, or pass allowWeakPassword"
-        )))
     }
 
     /// The form to try after a wrong first one, in a vault with this setting.

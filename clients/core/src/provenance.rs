@@ -18,8 +18,9 @@ const FIELDS_OF_NODES: [&str; 5] = ["cluster_id", "era", "receipt", "account_key
 /// The pauses before each repetition of a GET that a cache has answered.
 pub(crate) const REFRESH_PAUSES_MS: [Millis; 6] = [50, 100, 200, 400, 800, 1_600];
 
-pub(crate) const CACHE_REMEDY: &str =
-    "If the device is online, keep the nodes out of the cache of the service worker or the proxy";
+pub(crate) const CACHE_REMEDY: &str = "Ask the vault's operator to keep the nodes out of the cache \
+    of their proxy. A web app must also keep them out of the cache of the service worker, which may \
+    answer while the device is offline";
 
 /// Whether this response belongs to another request.
 #[must_use]
@@ -46,8 +47,8 @@ pub fn is_foreign(sent_id: &str, returned_ids: &str, status: u16, body: &str) ->
 
 /// Returns the response's request id if it is unclear whether it comes from a cache.
 ///
-/// An id that a proxy has generated looks like the cached id of an SDK before 0.6.0. The caller can
-/// tell them apart by repeating the GET, because only a cache returns the same id again.
+/// An id that a proxy or a node has generated does not show which request it was made for. The caller
+/// finds out by repeating the GET, because only a cache returns the same id again.
 #[must_use]
 pub fn doubtful_id(sent_id: &str, returned_ids: &str, status: u16) -> Option<String> {
     if returned_ids.contains(sent_id) || is_temporary(status) {

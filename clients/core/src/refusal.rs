@@ -1,6 +1,6 @@
 //! Turns the refusal of a node into an error, with the next step.
 
-use crate::error::{Charged, Error, ErrorKind, UnavailableReason, excerpt};
+use crate::error::{Charged, Error, ErrorKind, UPDATE, UnavailableReason, excerpt};
 use crate::json;
 use crate::wire::Problem;
 
@@ -14,6 +14,15 @@ const BY_HARM: [&str; 6] = [
     "locked",
 ];
 
+/// Refusals whose detail ends with the next step. Only the node knows whether a new token helps.
+const WITH_NEXT_STEP: [&str; 5] = [
+    "token",
+    "forbidden",
+    "sign-in-required",
+    "not-registered",
+    "superseded",
+];
+
 impl Problem {
     /// Reads the body of a refusal. Any other text, such as a proxy's page, has no code.
     pub fn decode(body: &str) -> Self {
@@ -23,7 +32,7 @@ impl Problem {
                 code: "too-large".into(),
                 detail: "the token or the URL is too long for a line of HTTP".into(),
                 charged: Some(Charged::No),
-                overloaded: false,
+                ..Self::default()
             };
         }
         if !body.trim_start().starts_with('{') {
@@ -33,6 +42,7 @@ impl Problem {
         Self {
             code: excerpt(&problem.code),
             detail: excerpt(&problem.detail),
+            check: problem.check.as_deref().map(excerpt),
             ..problem
         }
     }
@@ -76,6 +86,7 @@ impl Problem {
 
     /// The error for a final refusal by the node named `who`.
     pub fn error(&self, status: u16, who: &str) -> Error {
+        let update = format!("{UPDATE}, or check the endpoint");
         let (kind, next_step) = match (self.code.as_str(), status) {
             ("sign-in-required", _) => (
                 ErrorKind::SignInRequired,
@@ -105,13 +116,14 @@ impl Problem {
                 "get a fresh token with the scope of this call",
             ),
             ("too-large", _) => (ErrorKind::Refused, "send a smaller request"),
-            _ => (ErrorKind::Refused, "update the app, or check the endpoint"),
+            _ => (ErrorKind::Refused, update.as_str()),
         };
-        let error = kind.error(match (self.code.as_str(), self.detail.as_str()) {
+        let mut error = kind.error(match (self.code.as_str(), self.detail.as_str()) {
             ("", _) | (_, "") => format!("{who} refused ({})", self.summary(status)),
             (code, detail) => format!("{who} refused ({code}): {detail}"),
         });
-        if self.detail.contains(next_step) {
+        error.check.clone_from(&self.check);
+        if !self.detail.is_empty() && WITH_NEXT_STEP.contains(&self.code.as_str()) {
             return error;
         }
         error.and(&format!("Next: {next_step}"))

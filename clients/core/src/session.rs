@@ -6,7 +6,7 @@
 use crate::bytes::{ClusterId, Id, SecretText, base64url};
 use crate::crypto;
 use crate::effect::NoAnswerCause;
-use crate::error::{Charged, Error, ErrorKind, Result, UnavailableReason, excerpt};
+use crate::error::{Charged, Error, ErrorKind, Result, UPDATE, UnavailableReason, excerpt};
 use crate::host::{Host, Millis};
 use crate::json;
 use crate::memory::{Memory, OUTLIVES_CALLS, OfAccount};
@@ -306,11 +306,11 @@ impl Session {
         };
         let errors = self.nodes.errors();
         if let Some(obstacle) = self.nodes.obstacle() {
-            let mut error = kind.error(format!("the vault cannot be reached. {errors}"));
+            let mut error = kind.error(format!("the vault cannot be reached ({reason}). {errors}"));
             error.obstacle = Some(obstacle);
             return error.and(obstacle.remedy());
         }
-        let error = kind.error(format!("the vault {what}. {errors}"));
+        let error = kind.error(format!("the vault {what} ({reason}). {errors}"));
         match self.reason {
             // Only the nodes know whether an issuer needs time or a repair, and their errors say so.
             UnavailableReason::IssuerUnavailable => error,
@@ -328,11 +328,12 @@ impl Session {
         };
         let url = &node.endpoint.url;
         if url.matches('/').count() > 2 {
-            return ErrorKind::Refused
-                .error(format!("no node answers at {url}; check the URL's path"));
+            return ErrorKind::Refused.error(format!(
+                "no node answers at {url}; correct the URL's path, or leave it out"
+            ));
         }
         ErrorKind::Tampered.error(format!(
-            "{url}: {}; check the connection file, and ask the vault's operator",
+            "{url}: {}; check the nodes' addresses, and ask the vault's operator",
             node.last_error.as_deref().unwrap_or_default()
         ))
     }
@@ -560,7 +561,7 @@ impl Session {
         } = self.check::<VaultAnswer>(answer)?;
         if info.suite != SUITE || info.ksf != KSF {
             return Err(ErrorKind::Refused.error(format!(
-                "{} uses {} with {}; this client knows {SUITE} with {KSF}: update the app",
+                "{} uses {} with {}; this client knows {SUITE} with {KSF}: {UPDATE}",
                 self.name_of(&source),
                 excerpt(&info.suite),
                 excerpt(&info.ksf)
@@ -588,7 +589,7 @@ impl Session {
             .is_ok_and(|known| known != info.cluster_id)
         {
             return Some(format!(
-                "is of vault {}, not the pinned one; check the endpoint list and the state",
+                "is of vault {}, not the pinned one; check the nodes' addresses and the state",
                 info.cluster_id
             ));
         }

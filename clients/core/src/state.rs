@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::bytes::{ClusterId, Id, Secret, SecretText};
 use crate::connection::{Connection, Vault};
 use crate::crypto;
-use crate::error::{Charged, Result, StateReason};
+use crate::error::{Charged, Result, StateReason, UPDATE};
 use crate::json;
 use crate::wire::{Ke1, Ke2, Receipt};
 
@@ -263,7 +263,7 @@ impl State {
         let Version { format } = json::decode(text.as_bytes()).map_err(|_| damaged())?;
         if format != Format::default() {
             return Err(StateReason::TooNew.error(format!(
-                "the state has format {}, and this version knows {}: update the app",
+                "the state has format {}, and this version knows {}: {UPDATE}",
                 format.0,
                 Format::default().0
             )));
@@ -462,7 +462,7 @@ impl State {
             return Ok(());
         };
         Err(StateReason::OtherVault.error(format!(
-            "the state belongs to another {other} than the connection; use one state for each \
+            "the state belongs to another {other} than the given one; use one state for each \
              account of each vault, or name that vault as the previous one (docs/operate/new-vault.md)"
         )))
     }

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::bytes::{Id, Secret, SecretText};
 use crate::connection::Connection;
+#[cfg(not(target_family = "wasm"))]
+use crate::wire::{DeletedKey, Timestamp};
 use crate::wire::{Receipt, RecordState};
 
 /// One call.
@@ -51,8 +53,7 @@ pub enum Operation {
         /// Which active key may be destroyed.
         #[serde(default)]
         replace: Replace,
-        /// Accept a very short or common password for a new key. A given key never needs this,
-        /// because a device must always be able to store its key again.
+        /// Accept a weak password, for example to store a key again under the one that it had.
         #[serde(default)]
         allow_weak_password: bool,
     },
@@ -67,7 +68,7 @@ pub enum Operation {
         password: Typed,
         /// The password from now on.
         new_password: Typed,
-        /// Accept a new password that is very short or common.
+        /// Accept a new password that is weak.
         #[serde(default)]
         allow_weak_password: bool,
     },
@@ -86,10 +87,20 @@ pub enum Operation {
         /// the device's own registration.
         was_missed: bool,
     },
-    /// Deletes the account's key for ever.
+    /// Deletes the account's key. The tenant's backend can undo that for a week.
     Delete {
-        /// The registration that must be active; by default any.
+        /// The registration that must be active; by default any. For a final deletion it may also
+        /// be deleted already.
         only: Option<Id>,
+        /// Nobody can undo it, and it also erases a key that was deleted earlier.
+        #[serde(default, rename = "final")]
+        is_final: bool,
+    },
+    /// Brings a deleted key back if that is possible, and returns the status afterwards.
+    #[cfg(not(target_family = "wasm"))]
+    Undo {
+        /// A key that was deleted before this time stays hidden.
+        since: Option<Timestamp>,
     },
     /// Removes the state from this device. The key stays in the vault.
     RemoveState {
@@ -226,6 +237,14 @@ pub struct Status {
     /// The id by which an operator finds the account in the audit trail.
     #[cfg(not(target_family = "wasm"))]
     pub record_id: Option<Id>,
+    /// The hidden key, if the token may undo its deletion.
+    #[cfg(not(target_family = "wasm"))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<DeletedKey>,
+    /// Whether an undo has brought the active key back; none unless the token may undo.
+    #[cfg(not(target_family = "wasm"))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undone: Option<bool>,
 }
 
 /// How far a key has moved from the previous vault.

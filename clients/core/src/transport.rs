@@ -10,13 +10,15 @@ use crate::effect::{
 use crate::error::{ErrorKind, Result, excerpt};
 use crate::host::{Finished, Host, Millis, Running, failure};
 use crate::provenance::{REFRESH_PAUSES_MS, doubtful_id, is_cached, is_foreign};
-use crate::wire::Receipt;
+use crate::wire::{Problem, Receipt};
 
 const MAX_RETRY_AFTER_S: u64 = 3_600;
 /// The largest honest answer (a wrapped key, or the table of nodes) stays below 8 KiB.
 const MAX_ANSWER_BYTES: usize = 65_536;
 /// The most that a tenant can allow.
 const MAX_TOKEN_BYTES: usize = 16_384;
+/// The end of a final deletion's URL.
+const FINAL: &str = "&final=true";
 
 /// What a request means to an overloaded vault.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,6 +45,8 @@ pub(crate) struct Request {
     pub stage: Stage,
     /// The host opens a connection and keeps it, in place of sending this request.
     pub connect_only: bool,
+    /// It is a deletion that nobody is to undo.
+    pub is_final: bool,
 }
 
 impl Request {
@@ -56,6 +60,7 @@ impl Request {
             must_be_sent: false,
             stage: Stage::Other,
             connect_only: false,
+            is_final: false,
         }
     }
 
@@ -90,6 +95,10 @@ pub(crate) struct Reply {
 impl Reply {
     pub fn status(&self) -> Option<u16> {
         self.response.as_ref().ok().map(|response| response.status)
+    }
+
+    fn is_malformed(&self) -> bool {
+        matches!(&self.response, Ok(it) if Problem::decode(&it.body).code == "malformed")
     }
 
     pub fn is_cached(&self) -> bool {
@@ -209,6 +218,8 @@ pub(crate) struct Transport {
     pub name_check: NameCheck,
     token: Option<SecretText>,
     renewed: bool,
+    /// The endpoints that have refused the option `final`. Every deletion is final at an older node.
+    refused_final: Vec<usize>,
 }
 
 impl Transport {
@@ -221,6 +232,7 @@ impl Transport {
             name_check: NameCheck::default(),
             token: None,
             renewed: false,
+            refused_final: Vec::new(),
         }
     }
 
@@ -247,6 +259,9 @@ impl Transport {
         let timeout_ms = self.host.time_left();
         let can_send = timeout_ms > 0 && (self.token.is_some() || !request.needs_token);
         let mut http = self.http_request(request, endpoint, timeout_ms, race);
+        if request.is_final && !self.refused_final.contains(&endpoint) {
+            http.url.push_str(FINAL);
+        }
         let pins = pins.filter(|_| request.takes_pins());
         if let Some(pins) = &pins {
             let separator = if request.path.contains('?') { '&' } else { '?' };
@@ -271,6 +286,7 @@ impl Transport {
     /// Takes out of `open` the first request to one of these endpoints that ends; none at `until`.
     ///
     /// If a node refuses the call's first token, the request is sent to it again with a new one.
+    /// If it refuses the option `final`, the request is sent to it again without that option.
     /// A GET is also sent again if its response may be a cache's.
     pub async fn wait(
         &mut self,
@@ -300,10 +316,11 @@ impl Transport {
                 open.insert(position, again);
                 continue;
             }
-            if !ended.has_first_token || reply.status() != Some(401) {
+            if ended.http.url.ends_with(FINAL) && reply.is_malformed() {
+                self.refused_final.push(reply.endpoint);
+            } else if !ended.has_first_token || reply.status() != Some(401) {
                 return Ok(Some(reply));
-            }
-            if !self.renewed {
+            } else if !self.renewed {
                 (self.token, self.renewed) = (None, true); // it may have expired during this call
             }
             let again = self.begin(request, reply.endpoint, None, reply.known, ended.pins);

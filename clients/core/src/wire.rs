@@ -161,7 +161,7 @@ pub(crate) struct StartAnswer {
     /// The evaluated element, then the vault's public key.
     pub response: Bytes<RESPONSE_BYTES>,
     pub verified: bool,
-    /// Nodes before release 0.4.0 leave it out.
+    /// Only a client with signing keys needs it, and does not count an answer without it.
     pub share: Option<SignedShare>,
     /// The node accepts the activation's signature in the PUT of a first registration.
     #[serde(default)]
@@ -262,6 +262,45 @@ pub(crate) struct RecordAnswer {
     #[serde(default, deserialize_with = "some_counter")]
     pub guesses_remaining: Option<u64>,
     pub record_id: Option<Id>,
+    #[cfg(not(target_family = "wasm"))]
+    pub deleted: Option<DeletedKey>,
+    #[cfg(not(target_family = "wasm"))]
+    pub undone: Option<bool>,
+}
+
+/// A key whose deletion can still be undone.
+#[cfg(not(target_family = "wasm"))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedKey {
+    /// The hidden registration.
+    pub registration_id: Id,
+    /// When it was deleted.
+    pub deleted_at: Timestamp,
+    /// When the vault may purge it.
+    pub undo_until: Timestamp,
+}
+
+/// A time of the form `2027-01-09T15:04:05.678Z`, whose order is that of its text.
+#[cfg(not(target_family = "wasm"))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Timestamp([u8; 24]);
+
+#[cfg(not(target_family = "wasm"))]
+impl TryFrom<String> for Timestamp {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let bytes = text.as_bytes().try_into();
+        bytes.map(Self).or(Err("a time has the wrong form"))
+    }
+}
+
+#[cfg(not(target_family = "wasm"))]
+impl From<Timestamp> for String {
+    fn from(time: Timestamp) -> Self {
+        Self::from_utf8_lossy(&time.0).into_owned()
+    }
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -299,6 +338,7 @@ impl Message for DeletionAnswer {
 pub(crate) struct Problem {
     pub code: String,
     pub detail: String,
+    pub check: Option<String>,
     pub charged: Option<Charged>,
     pub overloaded: bool,
 }

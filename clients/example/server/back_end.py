@@ -36,7 +36,7 @@ class Backup(Struct, forbid_unknown_fields=True, rename="camel"):
     Attributes:
         file: the chat, encrypted under the backup key.
         key_id: names that key without revealing it.
-        protection: what a new phone must ask for.
+        protection: what a new phone must ask for. During a switch to the digits, both may work.
         passkey: the backup key, wrapped under a passkey.
         saved_at: in Unix milliseconds.
 
@@ -44,7 +44,7 @@ class Backup(Struct, forbid_unknown_fields=True, rename="camel"):
 
     file: bytes
     key_id: str
-    protection: Literal["password", "digits"]
+    protection: Literal["password", "digits", "both"]
     passkey: bytes | None
     saved_at: Annotated[int, Meta(ge=0, le=2**48)]
 

@@ -1,88 +1,86 @@
-/** Connects the screens of the messenger to its backups. */
+/** The screens of the messenger: what each button does, and what the user must confirm first. */
 
 import * as backups from "./backups.js";
 import { watchDataCenters } from "./data-centers.js";
+import { bubble, go, onClick, onSubmit, run } from "./navigation.js";
 import * as phone from "./phone.js";
-import { ask, busy, cancel, find, show, tell } from "./screen.js";
-import { fromBase64, request } from "./server.js";
+import { FieldError, isAnotherKey } from "./problems.js";
+import { addRevealButtons, ask, busy, cancel, find, tell } from "./screen.js";
+import { request } from "./server.js";
+
+/** Whether the password may be sent. The last guess needs the user's consent. */
+async function mayGuess() {
+  if ((await busy("Asking the vault…", backups.countGuesses)) !== 1) return true;
+  const text = "If this password is wrong, the vault destroys your key. Nobody can undo that.";
+  return ask({ title: "Use your last guess?", text, yes: "Use it" });
+}
 
 /**
- * Shows a screen with the present chat and backup. A phone without the backup's key must restore.
+ * Changes the vault's key, and asks first if that may be another phone's.
  *
- * @param {string} screen
- * @param {string} [notice]
+ * @param {string} notice
+ * @param {(change: backups.Change) => Promise<void>} work
+ * @returns {Promise<boolean>} False if the user has declined.
  */
-async function go(screen, notice) {
-  const { backup, hasKey } = await backups.look();
-  find("#backup-off").hidden = hasKey;
-  find("#backup-on").hidden = !hasKey;
-  if (backup !== null) {
-    const time = new Date(backup.savedAt).toLocaleTimeString();
-    const facts = `${time} · ${fromBase64(backup.file).length} bytes`;
-    find("#last-backup").textContent = `Last backup: ${facts}`;
-    find("#found-backup").textContent = `Encrypted backup: ${facts}`;
-    for (const part of document.querySelectorAll("[data-protection]")) {
-      part.toggleAttribute("hidden", part.getAttribute("data-protection") !== backup.protection);
-    }
-    const hasPasskey = backup.passkey !== null;
-    find("#has-passkey").hidden = find("#with-passkey").hidden = !hasPasskey;
-    find("#add-passkey").hidden = hasPasskey || !(await backups.passkeysAvailable());
-  }
-  find("#messages").replaceChildren(...phone.read().messages.map(bubble));
-  const told = [notice, ...backups.takeWarnings()].filter(Boolean).join(" ");
-  show(backup !== null && !hasKey ? "restore" : screen, told);
-  find("#messages").lastElementChild?.scrollIntoView({ block: "nearest" });
-}
-
-/** @param {string} text */
-function bubble(text) {
-  return Object.assign(document.createElement("li"), { textContent: text, dir: "auto" });
-}
-
-/** @param {unknown} error */
-function report(error) {
-  const cancelled = error instanceof DOMException && error.name === "AbortError";
-  tell(cancelled ? { notice: "Cancelled." } : { problem: backups.explain(error) });
-}
-
-/**
- * @param {string} selector
- * @param {() => Promise<void>} action
- */
-function onClick(selector, action) {
-  find(selector).onclick = () => action().catch(report);
-}
-
-/**
- * @param {string} selector
- * @param {(field: (name: string) => string) => Promise<void>} action
- */
-function onSubmit(selector, action) {
-  const form = /** @type {HTMLFormElement} */ (find(selector));
-  form.onsubmit = (event) => {
-    event.preventDefault();
-    const fields = new FormData(form);
-    action((name) => String(fields.get(name))).catch(report);
-  };
-}
-
-/** @param {string} password */
-async function turnOnWithPassword(password) {
-  /** @param {"nothing" | "any"} replace */
-  const turnOn = (replace) =>
-    busy("Storing your key in the vault…", (signal) =>
-      backups.turnOnWithPassword(password, { signal, replace }),
-    );
+async function changeKey(notice, work) {
   try {
-    await turnOn("nothing");
+    await busy(notice, (signal) => work({ signal, anyKey: false }));
   } catch (error) {
-    if (!(error instanceof backups.AlreadyRegisteredError)) throw error;
-    const text = "The vault already keeps a key for you. Backups under that key will be lost.";
-    if (!(await ask({ title: "Replace the key?", text, yes: "Replace" }))) return;
-    await turnOn("any");
+    if (!isAnotherKey(error)) throw error;
+    const text = "Another phone may have stored it. Its password will no longer restore a backup.";
+    if (!(await ask({ title: "Remove the vault's key?", text, yes: "Remove" }))) return false;
+    await busy(notice, (signal) => work({ signal, anyKey: true }));
   }
-  await go("settings", "Your chat is backed up.");
+  return true;
 }
+
+/** @param {(name: string) => string} field */
+function newPassword(field) {
+  if (field("new-password") !== field("repeated")) {
+    throw new FieldError("repeated", "The two passwords differ.");
+  }
+  return field("new-password");
+}
+
+// Turn backups on, reset a forgotten password, or switch from the digits to a password
+
+onSubmit("#new-password form", async (field) => {
+  const password = newPassword(field);
+  const { hasKey } = await backups.look();
+  const store = hasKey ? backups.setPassword : backups.turnOnWithPassword;
+  if (!(await changeKey("Storing your key…", (change) => store(password, change)))) return;
+  await go("settings", hasKey ? "Your new password is set." : "Your chat is backed up.");
+});
+
+// Turn backups on with the digits, or switch to them
+
+async function showDigits() {
+  find("#shown-digits").textContent = await backups.digitsToSave();
+  await go("new-digits");
+}
+
+onClick("#choose-digits", showDigits);
+onClick("#switch-to-digits", showDigits);
+
+onClick("#copy-digits", async () => {
+  await navigator.clipboard.writeText(find("#shown-digits").textContent ?? "");
+  tell("The digits are copied.");
+});
+
+onSubmit("#confirm-digits form", async (field) => {
+  const { hasKey } = await backups.look();
+  const typed = field("digits");
+  if (hasKey) {
+    const notice = "Removing the password…";
+    if (!(await changeKey(notice, (change) => backups.switchToDigits(typed, change)))) return;
+  } else {
+    await backups.turnOnWithDigits(find("#shown-digits").textContent ?? "", typed);
+  }
+  find("#shown-digits").textContent = "";
+  await go("settings", hasKey ? "Your password no longer works." : "Your chat is backed up.");
+});
+
+// Restore
 
 /** @param {Parameters<typeof backups.restore>[0]} way */
 async function restore(way) {
@@ -90,12 +88,52 @@ async function restore(way) {
   await go("chat", "Your messages are back.");
 }
 
-async function turnOff() {
-  const text = "The backup and its key are deleted for ever.";
-  if (!(await ask({ title: "Delete the backup?", text, yes: "Delete" }))) return;
-  await busy("Deleting…", backups.turnOff);
-  await go("settings", "The backup is deleted.");
+onSubmit("#with-password", async (field) => {
+  if (await mayGuess()) await restore({ password: field("password") });
+});
+onSubmit("#with-digits", (field) => restore({ digits: field("digits") }));
+onClick("#with-passkey", () => restore("passkey"));
+
+// Change the password
+
+onSubmit("#change-password form", async (field) => {
+  const password = newPassword(field);
+  if (!(await mayGuess())) return;
+  const isChanged = await busy("Changing the password…", (signal) =>
+    backups.changePassword(field("password"), password, signal),
+  );
+  const finished = "Your interrupted change is finished. The password that you chose then is set.";
+  await go("settings", isChanged ? "Your new password is set." : finished);
+});
+
+// Practise the password
+
+onSubmit("#practise form", async (field) => {
+  if (!(await busy("Checking…", (signal) => backups.practise(field("password"), signal)))) {
+    throw new FieldError("password", "That is not your password. It has cost no guess.");
+  }
+  await go("settings", "That is your password.");
+});
+
+// Turn backups off
+
+function mayDelete() {
+  const text = "The backup and its key are deleted. No phone can then restore your messages.";
+  return ask({ title: "Delete the backup?", text, yes: "Delete" });
 }
+
+onClick("#turn-off", async () => {
+  if (!(await mayDelete()) || !(await changeKey("Deleting…", backups.turnOff))) return;
+  await go("settings", "The backup is deleted.");
+});
+
+onClick("#start-over", async () => {
+  if (!(await mayDelete())) return;
+  await busy("Deleting…", (signal) => backups.turnOff({ signal, anyKey: true }));
+  await go("settings", "The backup is deleted.");
+});
+
+// The rest of the messenger
 
 onSubmit("#composer", async (field) => {
   phone.write({ messages: [...phone.read().messages, field("text")] });
@@ -103,28 +141,6 @@ onSubmit("#composer", async (field) => {
   find("#messages").append(sent);
   sent.scrollIntoView({ block: "nearest" });
   /** @type {HTMLFormElement} */ (find("#composer")).reset();
-  tell({});
-});
-
-onSubmit("#new-password form", async (field) => {
-  if (field("password") !== field("repeated")) throw new Error("The two passwords differ.");
-  await turnOnWithPassword(field("password"));
-});
-
-onClick("#choose-digits", async () => {
-  find("#shown-digits").textContent = await backups.newDigits();
-  await go("new-digits");
-});
-
-onClick("#copy-digits", async () => {
-  await navigator.clipboard.writeText(find("#shown-digits").textContent ?? "");
-  tell({ notice: "The digits are copied." });
-});
-
-onSubmit("#new-digits form", async () => {
-  await backups.turnOnWithDigits(find("#shown-digits").textContent ?? "");
-  find("#shown-digits").textContent = "";
-  await go("settings", "Your chat is backed up.");
 });
 
 onClick("#back-up", async () => {
@@ -133,19 +149,10 @@ onClick("#back-up", async () => {
 });
 
 onClick("#add-passkey", async () => {
-  let warning = "";
-  await busy("Waiting for your passkey…", async (signal) => {
-    const isSynced = await backups.addPasskey(signal);
-    if (!isSynced) warning = " It is not synced, so it would be lost with its device.";
-  });
+  const isSynced = await busy("Waiting for your passkey…", backups.addPasskey);
+  const warning = isSynced ? "" : " It is not synced, so it would be lost with its device.";
   await go("settings", `The passkey is added.${warning}`);
 });
-
-onSubmit("#with-password", (field) => restore({ password: field("password") }));
-onSubmit("#with-digits", (field) => restore({ digits: field("digits") }));
-onClick("#with-passkey", () => restore("passkey"));
-onClick("#turn-off", turnOff);
-onClick("#start-over", turnOff);
 
 onClick("#lose-phone", async () => {
   await cancel();
@@ -154,14 +161,14 @@ onClick("#lose-phone", async () => {
 });
 
 find("#cancel").onclick = cancel;
-for (const button of document.querySelectorAll("[data-show]")) {
-  button.addEventListener("click", () => go(button.getAttribute("data-show") ?? "").catch(report));
+for (const button of document.querySelectorAll("button")) {
+  const screen = button.dataset.show;
+  if (screen) button.onclick = () => run(button, () => go(screen));
 }
 
+addRevealButtons();
 watchDataCenters();
-try {
+await run(find("#phone"), async () => {
   await phone.switchOn((await request("GET", "/connection.json")).cluster_id);
   await go("chat");
-} catch (error) {
-  report(error);
-}
+});

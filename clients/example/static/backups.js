@@ -1,10 +1,16 @@
-/** Encrypted backups of the chat. All calls of the SDK are in this file. */
+/** Encrypted backups of the chat. All calls of the SDK are in this file, one for each screen. */
 
 import * as sdk from "../../typescript/dist/browser.js";
 import * as phone from "./phone.js";
 import { fromBase64, request, toBase64 } from "./server.js";
 
 /** @import { StoredBackup } from "./server.js" */
+
+/**
+ * @typedef {object} Change
+ * @property {AbortSignal} signal
+ * @property {boolean} anyKey Whether the user has agreed to destroy another phone's key.
+ */
 
 const ACCOUNT = "alice";
 const FILE = { associatedData: "chat backup 1" };
@@ -44,61 +50,52 @@ export async function look() {
 }
 
 /**
+ * Asks the vault how many guesses are left, which costs none.
+ *
+ * @param {AbortSignal} signal
+ */
+export async function countGuesses(signal) {
+  const status = await (await openVault("restore")).status({ signal });
+  phone.write({ guessesLeft: status.guessesRemaining });
+  if (status.state === "locked") phone.write({ lastGuessIsOpen: false });
+  // Another phone may have changed the password. Nobody should practise the old one.
+  if (status.registrationId !== phone.read().registrationId) phone.write({ passwordCheck: null });
+  return status.guessesRemaining;
+}
+
+// Turn backups on
+
+/**
  * Has the vault keep a new key under the password, and makes the first backup.
  *
  * @param {string} password
- * @param {{signal: AbortSignal, replace: "nothing" | "any"}} options `any` needs consent.
+ * @param {Change} change
  */
-export async function turnOnWithPassword(password, options) {
-  const vault = await openVault("manage");
-  // No backup depends on the key of an interrupted registration, so it need not be resumed.
-  await vault.abandonRegistration(options);
-  const { backupKey } = await vault.register(password, options).catch((error) => {
-    // The form has checked the length. The SDK's message is for developers.
-    if (!(error instanceof sdk.InvalidArgumentError)) throw error;
-    throw new Error("This password is too easy to guess. Choose another one.");
-  });
-  await upload(backupKey, { protection: "password", passkey: null });
+export async function turnOnWithPassword(password, change) {
+  const registered = await register(password, undefined, change);
+  await upload(registered.backupKey, { protection: "password", passkey: null });
+  await remember(password, registered);
 }
 
-/** The 64 digits of a new key. */
-export async function newDigits() {
-  return sdk.formatDigits(await sdk.generateBackupKey());
+/** The 64 digits of the backup's key, or of a new key if backups are off. */
+export async function digitsToSave() {
+  const { hasKey } = await look();
+  return sdk.formatDigits(hasKey ? (await ownBackup()).key : await sdk.generateBackupKey());
 }
 
 /**
  * Makes the first backup under the key that the user has saved. The vault takes no part.
  *
- * @param {string} digits
+ * @param {string} shown The result of `digitsToSave`.
+ * @param {string} typed
  */
-export async function turnOnWithDigits(digits) {
-  await upload(await sdk.parseDigits(digits), { protection: "digits", passkey: null });
+export async function turnOnWithDigits(shown, typed) {
+  const key = await sdk.parseDigits(shown);
+  await sdk.confirmDigits(typed, key);
+  await upload(key, { protection: "digits", passkey: null });
 }
 
-/** Replaces the backup with the present chat. It needs neither the password nor the vault. */
-export async function backUp() {
-  const { backup, key } = await ownBackup();
-  await upload(key, backup);
-}
-
-/**
- * Stores the key beside the backup, wrapped under a new passkey.
- *
- * @param {AbortSignal} signal
- * @returns {Promise<boolean>} Whether the passkey outlives this phone.
- */
-export async function addPasskey(signal) {
-  const { backup, key } = await ownBackup();
-  // A real app has the user type the digits back. Those made from the key prove nothing.
-  const beside =
-    backup.protection === "password"
-      ? { vault: await openVault("restore") }
-      : { digits: await sdk.formatDigits(key) };
-  const names = { appName: "Quorumvault example", label: `Chat backup of ${ACCOUNT}` };
-  const { blob, durability } = await sdk.createPasskey(key, { beside, ...names, signal });
-  await request("PUT", "/api/backup", { ...backup, passkey: toBase64(blob) });
-  return durability === "synced";
-}
+// Restore
 
 /**
  * Gets the key in one of three ways, and replaces the chat with that of the backup.
@@ -116,7 +113,9 @@ export async function restore(way, signal) {
     key = await sdk.parseDigits(way.digits, { keyIds: [backup.keyId] });
   } else {
     const vault = await openVault("restore");
-    key = (await vault.recover(way.password, { signal })).backupKey;
+    const recovered = await guess(() => vault.recover(way.password, { signal }));
+    await remember(way.password, recovered);
+    key = recovered.backupKey;
   }
   const file = new Blob([fromBase64(backup.file)]).stream();
   const text = await readAll(file.pipeThrough(new sdk.DecryptionStream(key, FILE)));
@@ -124,43 +123,171 @@ export async function restore(way, signal) {
   phone.write({ messages: JSON.parse(new TextDecoder().decode(text)), backupKey: toBase64(key) });
 }
 
+// Change the password
+
+/**
+ * @param {string} password
+ * @param {string} newPassword
+ * @param {AbortSignal} signal
+ * @returns {Promise<boolean>} False if an interrupted change was finished instead of this one.
+ */
+export async function changePassword(password, newPassword, signal) {
+  const vault = await openVault("manage");
+  // If that change has reached the vault, the old password would only cost a guess.
+  const resumed = await vault.resumeRegistration({ signal });
+  if (resumed !== null) {
+    phone.write({ registrationId: resumed.registrationId, passwordCheck: null });
+    return false;
+  }
+  const changed = await guess(() => vault.changePassword(password, newPassword, { signal }));
+  await remember(newPassword, changed);
+  return true;
+}
+
+// Reset a forgotten password, or switch from the digits to a password
+
+/**
+ * Has the vault keep this phone's key under a new password. The backup stays readable.
+ *
+ * @param {string} password
+ * @param {Change} change
+ */
+export async function setPassword(password, change) {
+  const { key } = await ownBackup();
+  await remember(password, await register(password, key, change));
+  await amend({ protection: "password" });
+}
+
+// Switch from the password to the digits
+
+/**
+ * @param {string} typed
+ * @param {Change} change
+ */
+export async function switchToDigits(typed, change) {
+  await sdk.confirmDigits(typed, (await ownBackup()).key);
+  // If the deletion is interrupted, nobody knows whether the password still works.
+  await amend({ protection: "both" });
+  await deleteKey({ final: true }, change);
+  await amend({ protection: "digits" });
+}
+
+// Practise the password
+
+/**
+ * Whether this is the password. The vault takes no part, so a mistake costs no guess.
+ *
+ * @param {string} password
+ * @param {AbortSignal} signal
+ */
+export async function practise(password, signal) {
+  const { key } = await ownBackup();
+  return sdk.checkPassword(password, key, fromBase64(phone.read().passwordCheck ?? ""), { signal });
+}
+
+// Turn backups off
+
 /**
  * Deletes the backup, and its key in the vault.
  *
- * @param {AbortSignal} signal
+ * @param {Change} change
  */
-export async function turnOff(signal) {
+export async function turnOff(change) {
   const { backup } = await look();
-  if (backup?.protection === "password") await (await openVault("manage")).delete({ signal });
+  if (backup !== null && backup.protection !== "digits") await deleteKey({ final: false }, change);
   await request("DELETE", "/api/backup");
   phone.write({ backupKey: null });
 }
 
+// While backups are on
+
+/** Replaces the backup with the present chat. It needs neither the password nor the vault. */
+export async function backUp() {
+  const { backup, key } = await ownBackup();
+  await upload(key, backup);
+}
+
 /**
- * What to tell the user about an error.
+ * Stores the key beside the backup, wrapped under a new passkey.
  *
- * @param {unknown} error
- * @returns {string}
+ * @param {AbortSignal} signal
+ * @returns {Promise<boolean>} Whether the passkey outlives this phone.
  */
-export function explain(error) {
-  if (error instanceof sdk.WrongPasswordError) {
-    const left = error.guessesRemaining;
-    if (left === 0) return "Wrong password. That was the last guess: the vault destroys the key.";
-    return `Wrong password. ${left} ${left === 1 ? "guess is" : "guesses are"} left.`;
+export async function addPasskey(signal) {
+  const { backup, key } = await ownBackup();
+  // The user has typed the digits back when they became the way to restore.
+  const beside =
+    backup.protection === "password"
+      ? { vault: await openVault("restore") }
+      : { digits: await sdk.formatDigits(key) };
+  const names = { appName: "Quorumvault example", label: `Chat backup of ${ACCOUNT}` };
+  const { blob, durability } = await sdk.createPasskey(key, { beside, ...names, signal });
+  await amend({ passkey: toBase64(blob) });
+  return durability === "synced";
+}
+
+export const { passkeysAvailable } = sdk;
+
+// The steps that several screens share
+
+/**
+ * Throws `ConflictError` if the vault may have another phone's key, unless `anyKey` is set.
+ *
+ * @param {string} password
+ * @param {Uint8Array | undefined} backupKey Without one, the SDK makes a new key.
+ * @param {Change} change
+ */
+async function register(password, backupKey, { signal, anyKey }) {
+  const vault = await openVault("manage");
+  // The user has just chosen a password, so that of an interrupted registration is outdated.
+  await vault.abandonRegistration({ signal });
+  return vault.register(password, { backupKey, signal, ...(anyKey && { replace: "any" }) });
+}
+
+/**
+ * Throws `ConflictError` if the vault may have another phone's key, unless `anyKey` is set.
+ *
+ * @param {{final: boolean}} options
+ * @param {Change} change
+ */
+async function deleteKey({ final }, { signal, anyKey }) {
+  const vault = await openVault("manage");
+  const { registrationId } = phone.read();
+  await vault.abandonRegistration({ signal });
+  if (anyKey) await vault.delete({ final, signal });
+  else if (registrationId !== null) await vault.delete({ only: registrationId, final, signal });
+  else throw new sdk.ConflictError("this phone has its key from a passkey or from the digits");
+  phone.write({ registrationId: null, passwordCheck: null, guessesLeft: null });
+}
+
+/**
+ * Makes a call that costs a guess, and notes what it reveals about the guesses.
+ *
+ * @template Result
+ * @param {() => Promise<Result>} call
+ */
+async function guess(call) {
+  if (phone.read().guessesLeft === 1) phone.write({ lastGuessIsOpen: true });
+  try {
+    return await call();
+  } catch (error) {
+    if (error instanceof sdk.WrongPasswordError) {
+      phone.write({ guessesLeft: error.guessesRemaining });
+      if (error.verified) phone.write({ lastGuessIsOpen: false });
+    }
+    throw error;
   }
-  if (error instanceof sdk.ExhaustedError || error instanceof sdk.LockedError) {
-    return "All guesses are used. No password can open this backup any more.";
-  }
-  if (error instanceof sdk.SignInRequiredError) return "Sign in again, and then repeat this step.";
-  if (error instanceof sdk.UnavailableError) {
-    const cost = error.charged === "no" ? "" : " The same password then costs no further guess.";
-    // The time also runs out if the app's own server or the worker hangs.
-    if (error.reason === "timeout") return `That took too long. Try again.${cost}`;
-    return `Too few data centers answer. Try again when three are running.${cost}`;
-  }
-  if (error instanceof sdk.TokenError) return explain(error.cause);
-  const message = error instanceof Error ? error.message : String(error);
-  return message.charAt(0).toUpperCase() + message.slice(1);
+}
+
+/**
+ * Keeps what the other screens need, once the vault has accepted a password.
+ *
+ * @param {string} password
+ * @param {{backupKey: Uint8Array, registrationId: string}} result
+ */
+async function remember(password, { backupKey, registrationId }) {
+  phone.write({ registrationId, passwordCheck: null, guessesLeft: null, lastGuessIsOpen: false });
+  phone.write({ passwordCheck: toBase64(await sdk.createPasswordCheck(password, backupKey)) });
 }
 
 async function ownBackup() {
@@ -169,6 +296,11 @@ async function ownBackup() {
     throw new Error("Another phone has replaced or deleted the backup. Reload this page.");
   }
   return { backup, key: fromBase64(phone.read().backupKey ?? "") };
+}
+
+/** @param {Partial<StoredBackup>} changes */
+async function amend(changes) {
+  await request("PUT", "/api/backup", { ...(await ownBackup()).backup, ...changes });
 }
 
 /**
@@ -194,5 +326,3 @@ async function readAll(stream) {
   await stream.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) }));
   return new Uint8Array(await new Blob(chunks).arrayBuffer());
 }
-
-export const { AlreadyRegisteredError, passkeysAvailable } = sdk;

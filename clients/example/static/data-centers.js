@@ -1,6 +1,6 @@
 /** The panel "Behind the scenes": what each data center says, and a switch to stop it. */
 
-import { find, tell } from "./screen.js";
+import { complain, find } from "./screen.js";
 import { request } from "./server.js";
 
 const POLL_MS = 700;
@@ -41,6 +41,7 @@ function showDataCenter({ id, name, status, record }) {
 
   button.ariaChecked = String(status !== "stopped");
   button.dataset.warn = String(!record || (record.state !== "none" && left !== record.limit));
+  button.dataset.lost = String(left === 0);
   find(".answer", button).textContent = answer;
   button.style.setProperty("--left", `${(100 * (left ?? 0)) / (record?.limit ?? 1)}%`);
 }
@@ -58,7 +59,7 @@ function addSwitch(id, name) {
     const running = button.ariaChecked !== "true";
     button.ariaChecked = String(running);
     request("PUT", `/demo/data-centers/${id}`, { running }).catch((error) =>
-      tell({ problem: error.message }),
+      complain(error.message),
     );
   };
   find("#data-centers").append(button);

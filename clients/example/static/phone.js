@@ -14,6 +14,10 @@ const FIRST_MESSAGES = [
  * @property {string} clusterId Each start of the example makes a new vault, and so a new story.
  * @property {string[]} messages
  * @property {string | null} backupKey In base64.
+ * @property {string | null} registrationId Of the last password that the vault accepted here.
+ * @property {string | null} passwordCheck For practising that password, in base64.
+ * @property {number | null} guessesLeft As last heard from the vault.
+ * @property {boolean} lastGuessIsOpen Whether the last guess was interrupted, and can be finished.
  */
 
 /** @param {string} clusterId */
@@ -46,5 +50,6 @@ async function replace(clusterId, messages) {
     deletion.onsuccess = resolve;
     deletion.onerror = () => reject(deletion.error);
   });
-  write({ clusterId, messages, backupKey: null });
+  write({ clusterId, messages, backupKey: null, registrationId: null, passwordCheck: null });
+  write({ guessesLeft: null, lastGuessIsOpen: false });
 }

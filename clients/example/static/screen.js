@@ -1,6 +1,6 @@
 /** Shows screens, notices and questions. Text is only ever set with `textContent`. */
 
-/** @type {{controller: AbortController, result: Promise<void>} | null} */
+/** @type {{controller: AbortController, result: Promise<unknown>} | null} */
 let running = null;
 
 /**
@@ -23,40 +23,102 @@ export function find(selector, parent = document) {
 export function show(id, notice = "") {
   for (const section of document.querySelectorAll("section")) section.hidden = section.id !== id;
   for (const form of document.forms) form.reset();
-  tell({ notice });
+  tell(notice);
   find("#screens").inert = false;
   find(`#${id} h1`).focus();
 }
 
-/** @param {{notice?: string, problem?: string}} texts */
-export function tell({ notice = "", problem = "" }) {
+/**
+ * Hides each part of the page whose `data-when`, such as "password !locked", does not hold.
+ *
+ * @param {Record<string, boolean>} facts
+ */
+export function showOnly(facts) {
+  for (const part of document.querySelectorAll("[data-when]")) {
+    const words = part.getAttribute("data-when")?.split(" ") ?? [];
+    const holds = words.every((word) => facts[word.replace("!", "")] !== word.startsWith("!"));
+    part.toggleAttribute("hidden", !holds);
+  }
+}
+
+/**
+ * Shows a notice in place of any problem.
+ *
+ * @param {string} notice
+ */
+export function tell(notice) {
   find("#notice").textContent = notice;
-  find("#problem").textContent = problem;
+  find("#problem").textContent = "";
+  for (const field of document.querySelectorAll("[aria-invalid]")) {
+    field.removeAttribute("aria-invalid");
+    field.removeAttribute("aria-describedby");
+  }
+}
+
+/**
+ * Shows a problem directly below a field or a button, or else at the bottom of the phone.
+ *
+ * @param {string} text
+ * @param {HTMLElement} [control]
+ */
+export function complain(text, control) {
+  tell("");
+  const problem = find("#problem");
+  if (control?.closest(".content")) (control.closest(".field, .list") ?? control).after(problem);
+  else find("#notices").prepend(problem);
+  problem.textContent = text;
+  problem.scrollIntoView({ block: "nearest" });
+  if (control?.closest(".field")) {
+    control.setAttribute("aria-invalid", "true");
+    control.setAttribute("aria-describedby", problem.id);
+    control.focus();
+  }
+}
+
+/** Lets the user see each password. The keyboard must not correct it while it is visible. */
+export function addRevealButtons() {
+  for (const input of document.querySelectorAll("input")) {
+    if (input.type !== "password") continue;
+    input.setAttribute("autocapitalize", "none");
+    input.setAttribute("autocorrect", "off");
+    input.setAttribute("spellcheck", "false");
+    const button = Object.assign(document.createElement("button"), { type: "button" });
+    /** @param {boolean} isVisible */
+    const reveal = (isVisible) => {
+      input.type = isVisible ? "text" : "password";
+      button.textContent = isVisible ? "Hide" : "Show";
+    };
+    reveal(false);
+    button.onclick = () => reveal(input.type === "password");
+    input.form?.addEventListener("reset", () => reveal(false));
+    input.closest(".field")?.append(button);
+  }
 }
 
 /**
  * Blocks the phone's screen during some work, which the user can cancel.
  *
+ * @template Result
  * @param {string} notice
- * @param {(signal: AbortSignal) => Promise<void>} work
+ * @param {(signal: AbortSignal) => Promise<Result>} work
  */
 export async function busy(notice, work) {
   const focused = document.activeElement;
   const controller = new AbortController();
-  tell({ notice });
+  tell(notice);
   find("#screens").inert = true;
   find("#cancel").hidden = false;
   find("#cancel").focus();
   try {
-    running = { controller, result: work(controller.signal) };
-    await running.result;
+    const result = work(controller.signal);
+    running = { controller, result };
+    return await result;
   } finally {
     running = null;
-    tell({});
+    tell("");
     find("#screens").inert = false;
     find("#cancel").hidden = true;
     if (focused instanceof HTMLElement) focused.focus();
-    if (focused instanceof HTMLInputElement) focused.select();
   }
 }
 

@@ -6,7 +6,7 @@
  * @typedef {object} StoredBackup
  * @property {string} file
  * @property {string} keyId
- * @property {"password" | "digits"} protection
+ * @property {"password" | "digits" | "both"} protection
  * @property {string | null} passkey
  * @property {number} savedAt
  */

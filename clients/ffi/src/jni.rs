@@ -3,7 +3,7 @@
 use std::ptr::null_mut;
 
 use jni_sys::{JNIEnv, jbyteArray, jobject, jobjectArray, jsize};
-use zeroize::Zeroizing;
+use quorumvault_core::Buffer;
 
 use crate::{MAX_REQUEST_BYTES, invoke};
 
@@ -39,15 +39,15 @@ unsafe fn invoke_with_arrays(
 }
 
 /// Copies an array, but no more than `invoke` needs to see that it is too long.
-unsafe fn read(env: *mut JNIEnv, array: jbyteArray) -> Option<Zeroizing<Vec<u8>>> {
+unsafe fn read(env: *mut JNIEnv, array: jbyteArray) -> Option<Buffer> {
     // SAFETY: the arguments are those that the JVM has passed.
     unsafe {
         if array.is_null() {
-            return Some(Zeroizing::default());
+            return Some(Buffer::default());
         }
         let most = jsize::try_from(MAX_REQUEST_BYTES + 1).ok()?;
         let length = ((**env).v1_1.GetArrayLength)(env, array).min(most);
-        let mut bytes = Zeroizing::new(vec![0_u8; length.try_into().ok()?]);
+        let mut bytes = Buffer::from(vec![0_u8; length.try_into().ok()?]);
         ((**env).v1_1.GetByteArrayRegion)(env, array, 0, length, bytes.as_mut_ptr().cast());
         Some(bytes)
     }

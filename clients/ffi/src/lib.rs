@@ -11,9 +11,8 @@ mod requests;
 #[cfg(target_arch = "wasm32")]
 mod wasm;
 
-use quorumvault_core::{Error, Result};
+use quorumvault_core::{Buffer, Error, Result};
 use serde::Serialize;
-use zeroize::Zeroizing;
 
 /// The most bytes of a request's JSON, and of its data.
 pub const MAX_REQUEST_BYTES: usize = 16 << 20;
@@ -21,9 +20,9 @@ pub const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// The reply to a request. It is wiped when dropped.
 pub struct Reply {
     /// `{"ok": …}` or `{"error": …}`.
-    pub json: Zeroizing<Vec<u8>>,
+    pub json: Buffer,
     /// A key, or a part of a file.
-    pub data: Zeroizing<Vec<u8>>,
+    pub data: Buffer,
 }
 
 /// Performs one request. Errors and panics become replies.
@@ -49,20 +48,27 @@ impl Reply {
         Self::of(&Body::Ok(value))
     }
 
-    fn data(data: Zeroizing<Vec<u8>>) -> Self {
+    fn data(data: Buffer) -> Self {
         Self {
             data,
             ..Self::ok(())
         }
     }
 
+    fn with_data(value: impl Serialize, data: &[u8]) -> Self {
+        Self {
+            data: data.to_vec().into(),
+            ..Self::ok(value)
+        }
+    }
+
     fn of(body: &Body<impl Serialize>) -> Self {
         // Nearly all replies fit, so that growing leaves no copy of a secret in freed memory.
-        let mut json = Zeroizing::new(Vec::with_capacity(16 << 10));
+        let mut json = Buffer::from(Vec::with_capacity(16 << 10));
         serde_json::to_writer(&mut *json, body).expect("every message has a form in JSON");
         Self {
             json,
-            data: Zeroizing::default(),
+            data: Buffer::default(),
         }
     }
 }

@@ -1,10 +1,12 @@
 //! Reads a request, and hands it to the core.
 
-use quorumvault_core::file_encryption::{Decryptor, Encryptor};
+use quorumvault_core::file_encryption::{
+    Decryptor, Encryptor, Framing, HEADER_BYTES, HeaderReader,
+};
 use quorumvault_core::passkey::{self, Answer, Salt};
 use quorumvault_core::{
-    Call, CertificateCheck, ConnectionSource, ErrorKind, Input, Key, Result, Secret, SecretText,
-    Task, check_certificate, digits, from_json, read_connection, stretch,
+    Call, CertificateCheck, ConnectionSource, Error, ErrorKind, Input, Key, Result, Secret,
+    SecretText, Task, check_certificate, digits, from_json, read_connection, stretch,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +19,8 @@ enum Object {
     Call(Box<Call>),
     Encryptor(Box<Encryptor>),
     Decryptor(Box<Decryptor>),
+    HeaderReader(Box<HeaderReader>),
+    Framing(Framing),
 }
 
 #[derive(Deserialize)]
@@ -41,6 +45,10 @@ enum Op {
     Decrypt,
     Feed,
     Finish,
+    EncryptFraming,
+    DecryptFraming,
+    ReadHeader,
+    NextSegment,
     Close,
 }
 
@@ -56,6 +64,8 @@ struct Request {
     text: Option<SecretText>,
     key_ids: Option<Vec<String>>,
     associated_data: Option<String>,
+    length: Option<usize>,
+    last: Option<bool>,
     salt: Option<Salt>,
     answers: Option<Vec<Answer>>,
     prf_output: Option<Secret>,
@@ -72,6 +82,20 @@ struct Opened {
     handle: Handle,
 }
 
+/// A framing, and the bytes of input that its next request is about.
+#[derive(Serialize)]
+struct Framed {
+    handle: Handle,
+    room: usize,
+}
+
+#[derive(Serialize)]
+struct NextSegment {
+    room: usize,
+    /// What the host reports if its cipher finds that the segment is not authentic.
+    refusal: Error,
+}
+
 #[derive(Serialize)]
 struct Stretched {
     output: Secret,
@@ -86,6 +110,7 @@ pub fn perform(json: &[u8], data: &[u8]) -> Result<Reply> {
     let request: Request = from_json(json)?;
     let handle = || required(request.handle, "handle");
     let text = || required(request.text.as_deref(), "text");
+    let last = || required(request.last, "last");
     let key = || Key::from_bytes(data);
     let associated_data = request.associated_data.unwrap_or_default().into_bytes();
     Ok(match request.op {
@@ -114,17 +139,14 @@ pub fn perform(json: &[u8], data: &[u8]) -> Result<Reply> {
         Op::AddPasskey => {
             let salt = required(request.salt, "salt")?;
             match passkey::add(data, &salt, &required(request.answers, "answers")?)? {
-                Some(added) => Reply {
-                    data: added.blob.into(),
-                    ..Reply::ok(added.durability)
-                },
+                Some(added) => Reply::with_data(added.durability, &added.blob),
                 None => Reply::ok(()),
             }
         }
         Op::ReadPasskey => Reply::ok(passkey::read(data)?),
         Op::OpenPasskey => {
             let output = required(request.prf_output, "prf_output")?;
-            Reply::data(passkey::open(data, &output)?)
+            Reply::with_data((), &passkey::open(data, &output)?)
         }
         Op::Encrypt => open(Object::Encryptor(
             Encryptor::new(&key()?, &associated_data)?.into(),
@@ -134,6 +156,10 @@ pub fn perform(json: &[u8], data: &[u8]) -> Result<Reply> {
         )),
         Op::Feed => feed(handle()?, data)?,
         Op::Finish => finish(handle()?)?,
+        Op::EncryptFraming => encrypt_framing(&key()?, &associated_data)?,
+        Op::DecryptFraming => decrypt_framing(&key()?, &associated_data),
+        Op::ReadHeader => read_header(handle()?, data, last()?)?,
+        Op::NextSegment => next_segment(handle()?, required(request.length, "length")?, last()?)?,
         Op::Close => {
             OBJECTS.close(handle()?);
             Reply::ok(())
@@ -186,5 +212,52 @@ fn finish(handle: Handle) -> Result<Reply> {
             *object = other;
             Err(unusable())
         }
+    })
+}
+
+fn encrypt_framing(key: &Key, associated_data: &[u8]) -> Result<Reply> {
+    let (framing, file_key) = Framing::create(key, associated_data)?;
+    let data = [&*file_key, framing.header()].concat().into();
+    let room = framing.room();
+    let handle = OBJECTS.open(Object::Framing(framing));
+    Ok(Reply {
+        data,
+        ..Reply::ok(Framed { handle, room })
+    })
+}
+
+fn decrypt_framing(key: &Key, associated_data: &[u8]) -> Reply {
+    let reader = HeaderReader::new(key, associated_data);
+    Reply::ok(Framed {
+        handle: OBJECTS.open(Object::HeaderReader(reader.into())),
+        room: HEADER_BYTES,
+    })
+}
+
+fn read_header(handle: Handle, start: &[u8], last: bool) -> Result<Reply> {
+    OBJECTS.with(handle, |object| {
+        let Some(Object::HeaderReader(reader)) = object else {
+            return Err(unusable());
+        };
+        let (framing, file_key) = reader.read(start, last).inspect_err(|_| *object = None)?;
+        let room = framing.room();
+        *object = Some(Object::Framing(framing));
+        Ok(Reply::with_data(Framed { handle, room }, &*file_key))
+    })
+}
+
+fn next_segment(handle: Handle, length: usize, last: bool) -> Result<Reply> {
+    OBJECTS.with(handle, |object| {
+        let Some(Object::Framing(framing)) = object else {
+            return Err(unusable());
+        };
+        let (segment, room) = (framing.next_segment(length, last), framing.room());
+        if last || segment.is_err() {
+            *object = None;
+        }
+        let segment = segment?;
+        let refusal = segment.refusal();
+        let next = NextSegment { room, refusal };
+        Ok(Reply::with_data(next, &segment.nonce))
     })
 }

@@ -1,6 +1,6 @@
 //! What WebAssembly needs besides the functions of `c`: room for requests, and random numbers.
 
-use zeroize::Zeroize;
+use quorumvault_core::Buffer;
 
 /// The limit of `crypto.getRandomValues`.
 const MAX_RANDOM_BYTES: usize = 65_536;
@@ -31,5 +31,6 @@ pub extern "C" fn quorumvault_alloc(length: usize) -> *mut u8 {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorumvault_free(start: *mut u8, length: usize) {
     // SAFETY: it came from `Box::into_raw` of a slice with this length.
-    unsafe { Box::from_raw(std::ptr::slice_from_raw_parts_mut(start, length)) }.zeroize();
+    let bytes = unsafe { Box::from_raw(std::ptr::slice_from_raw_parts_mut(start, length)) };
+    drop(Buffer::from(bytes.into_vec()));
 }

@@ -12,8 +12,8 @@ compilers=$(echo "${ANDROID_NDK_HOME:?set it to the folder of the Android NDK}"/
 # build ABI RUST_TARGET CLANG_TARGET. The alignment is for phones whose memory pages have 16 KiB.
 build() {
     rust=$(../../tools.sh rust "$2")
-    PATH=$rust/bin:$PATH cargo rustc --locked --quiet --profile small -p quorumvault-ffi --features jni --crate-type cdylib \
-        --target "$2" -- -C "linker=$compilers/$3-clang" -C link-arg=-Wl,-z,max-page-size=16384
+    PATH=$rust/bin:$PATH cargo rustc --locked --quiet --ignore-rust-version --profile small -p quorumvault-ffi --features jni \
+        --crate-type cdylib --target "$2" -- -C "linker=$compilers/$3-clang" -C link-arg=-Wl,-z,max-page-size=16384
     mkdir -p "$result/$1"
     cp "$target_dir/$2/small/libquorumvault.so" "$result/$1"
 }

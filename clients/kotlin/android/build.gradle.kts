@@ -10,7 +10,7 @@ plugins {
 }
 
 group = "quorumvault"
-version = "0.10.0"
+version = "0.11.0"
 
 repositories {
     google()
@@ -18,8 +18,8 @@ repositories {
 }
 
 dependencies {
-    implementation("org.jetbrains.kotlinx:kotlinx-coroutines-core:1.8.0")
-    androidTestImplementation("androidx.test:runner:1.6.2")
+    implementation("org.jetbrains.kotlinx:kotlinx-coroutines-core:1.8.0") // the same version as for the JAR
+    androidTestImplementation("androidx.test:runner:1.7.0")
     androidTestImplementation("junit:junit:4.13.2")
 }
 

@@ -205,6 +205,22 @@ export class InvalidArgumentError extends VaultError {
   override name = "InvalidArgumentError";
 }
 
+/** Why a new password is refused: it has under four characters, repeats one, or is common. */
+export type PasswordWeakness = "too-short" | "repeated" | "common";
+
+/** The new password is too easy to guess. Nothing was sent, so ask the user for another one. */
+export class WeakPasswordError extends InvalidArgumentError {
+  override name = "WeakPasswordError";
+
+  constructor(
+    message: string,
+    /** What is wrong with the password. */
+    readonly reason: PasswordWeakness,
+  ) {
+    super(message);
+  }
+}
+
 /** The text is not the 64 digits of the key. */
 export class MistypedDigitsError extends VaultError {
   override name = "MistypedDigitsError";

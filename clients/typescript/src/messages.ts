@@ -164,6 +164,7 @@ export type Failure = {
     }
   | { kind: "tampered"; other_account?: boolean }
   | { kind: "state"; reason: errors.StorageProblem }
+  | { kind: "weak-password"; reason: errors.PasswordWeakness }
   | { kind: "mistyped-digits"; positions: number[] }
   | { kind: "passkey"; reason: errors.PasskeyProblem }
 );
@@ -187,6 +188,8 @@ export function toError(failure: Failure, cause?: unknown): errors.VaultError {
       return new errors.TamperedError(message, { ...details, otherAccount: failure.other_account });
     case "state":
       return new errors.StorageError(message, { ...details, reason: failure.reason });
+    case "weak-password":
+      return new errors.WeakPasswordError(message, failure.reason);
     case "mistyped-digits":
       return new errors.MistypedDigitsError(message, failure.positions);
     case "passkey":

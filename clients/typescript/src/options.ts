@@ -62,10 +62,7 @@ export interface CallOptions {
 
 /** Options of `Vault.changePassword`. */
 export interface NewPasswordOptions extends CallOptions {
-  /**
-   * Accept a new password that has fewer than four characters, or is among the most common ones.
-   * `register` with a `backupKey` accepts it in any case.
-   */
+  /** Accept a weak password, for example to store a key again under the password that it had. */
   allowWeakPassword?: boolean;
 }
 
@@ -74,10 +71,12 @@ export interface RegisterOptions extends NewPasswordOptions {
   /** The key to keep, of 1 to 995 bytes. The default is 32 random bytes, as files and digits need. */
   backupKey?: Uint8Array;
   /**
-   * Which active key may be destroyed, and with it all backups under that key: `nothing` (the
-   * default), this device's `own`, or `any`. Ask the user before you pass `any`.
+   * Which active key may be replaced. The default, `same`, destroys no key: it allows only a new
+   * password for the `backupKey` that this device has registered or recovered. `nothing` refuses
+   * even that. `own` also destroys a key that this device has registered, and `any` destroys any
+   * key. The backups under that key become unreadable, so ask the user first.
    */
-  replace?: "nothing" | "own" | "any";
+  replace?: "same" | "nothing" | "own" | "any";
 }
 
 /** Options of `Vault.removeState`. */
@@ -88,6 +87,14 @@ export interface RemoveStateOptions extends CallOptions {
 
 /** Options of `Vault.delete`. */
 export interface DeleteOptions extends CallOptions {
-  /** Delete the key only if it has this `registrationId`. `undefined` is refused. */
+  /**
+   * Delete the key only if it has this `registrationId`. `undefined` is refused. A final deletion
+   * also succeeds if the account has no key.
+   */
   only?: string;
+  /**
+   * Erase the key at once, and also a key that was deleted earlier, so that nobody can bring it
+   * back. Use this if the password or the key has leaked.
+   */
+  final?: boolean;
 }

@@ -101,22 +101,25 @@ export class Vault {
 
   /**
    * Keeps a backup key under a password. By default the key is new, and the account must have none.
+   * To reset a forgotten password, pass the `backupKey` that this device has registered or recovered.
    *
    * @param password - As the user typed it; do not trim or normalize it.
-   * @throws `InvalidArgumentError` if the password is too weak for a new key.
+   * @throws `WeakPasswordError` if the password is too easy to guess.
    * @throws `AlreadyRegisteredError` if the account has a key that may not be replaced.
    * @throws `UnfinishedError` if an interrupted registration must be resumed or abandoned first.
    * @throws `ConflictError` or `SupersededError` if another device was faster.
    */
   async register(password: string, options: RegisterOptions = {}): Promise<Registered> {
     requireOptions(options, ["allowWeakPassword", "backupKey", "replace", "signal", "timeoutMs"]);
-    const { backupKey, replace = "nothing" } = options;
+    const { backupKey, replace = "same" } = options;
+    requireOneOf(replace, ["same", "nothing", "own", "any"], "replace");
     const operation = {
       type: "register",
       password: requireString(password, "password"),
       backup_key:
         backupKey === undefined ? null : toBase64Url(requireBytes(backupKey, "backupKey")),
-      replace: requireOneOf(replace, ["nothing", "own", "any"], "replace"),
+      // A new key is never the same, and `nothing` tells the slower of two devices why it has lost.
+      replace: replace === "same" && backupKey === undefined ? "nothing" : replace,
       allow_weak_password: options.allowWeakPassword === true,
     };
     return toRegistered(await this[RUN](operation, options));
@@ -199,15 +202,16 @@ export class Vault {
   }
 
   /**
-   * Deletes the account's key for ever.
+   * Deletes the account's key. Unless that is `final`, your backend can undo it for a week.
    *
    * @throws `ConflictError` if another registration than `only` is active, or the record changed.
    */
   async delete(options: DeleteOptions = {}): Promise<void> {
-    requireOptions(options, ["only", "signal", "timeoutMs"]);
+    const { final = false } = requireOptions(options, ["only", "final", "signal", "timeoutMs"]);
+    requireOneOf(final, [true, false], "final");
     // An id that is null or undefined must not turn into the permission to delete any key.
     const only = "only" in options ? requireText(options.only, "only") : null;
-    await this[RUN]({ type: "delete", only }, options);
+    await this[RUN]({ type: "delete", only, final }, options);
   }
 
   /**

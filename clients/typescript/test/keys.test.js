@@ -1,17 +1,9 @@
 import assert from "node:assert/strict";
-import { randomBytes } from "node:crypto";
-import { Readable } from "node:stream";
-import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import * as sdk from "../dist/node.js";
 import { Instance } from "../dist/wasm.js";
 
-const MIB = 1 << 20;
 const key = await sdk.generateBackupKey();
-
-function through(stream, ...chunks) {
-  return buffer(Readable.toWeb(Readable.from(chunks)).pipeThrough(stream));
-}
 
 test("the digits are read back, however they are spaced and cased", async () => {
   const digits = await sdk.formatDigits(key);
@@ -38,30 +30,4 @@ test("the reminder check knows the password, and Argon2id leaves this thread fre
   assert.equal(await sdk.checkPassword("cafe", key, check), false);
   const requests = new Set(onThisThread.mock.calls.map((call) => call.arguments[0].op));
   assert.deepEqual([...requests], ["start", "step", "close"]);
-});
-
-for (const size of [0, 1, 17 * MIB]) {
-  test(`a file of ${size} bytes in one chunk is decrypted from other chunks`, async () => {
-    const plain = randomBytes(size);
-    const sealed = await through(new sdk.EncryptionStream(key), plain);
-    const chunks = [sealed.subarray(0, 7), new Uint8Array(), sealed.subarray(7)];
-    assert.ok(plain.equals(await through(new sdk.DecryptionStream(key), ...chunks)));
-  });
-}
-
-test("a file that is truncated, or has another key or purpose, does not decrypt", async () => {
-  const options = { associatedData: "chat" };
-  const sealed = await through(new sdk.EncryptionStream(key, options), randomBytes(MIB + 1));
-  for (const [stream, bytes] of [
-    [new sdk.DecryptionStream(key, options), sealed.subarray(0, MIB)],
-    [new sdk.DecryptionStream(randomBytes(32), options), sealed],
-    [new sdk.DecryptionStream(key), sealed],
-  ]) {
-    await assert.rejects(through(stream, bytes), sdk.DamagedFileError);
-  }
-});
-
-test("a stream refuses a short key and a chunk of text", async () => {
-  await assert.rejects(through(new sdk.EncryptionStream(key.slice(1))), sdk.InvalidArgumentError);
-  await assert.rejects(through(new sdk.EncryptionStream(key), "text"), /must be a Uint8Array/);
 });

@@ -161,9 +161,26 @@ test("an argument that cannot be used is refused by its name", async (t) => {
     [() => vault.register("a", { replace: true }), "TypeError", /replace/],
     [() => vault.delete("an id"), "TypeError", /options/],
     [() => vault.delete({ only: null }), "TypeError", /only/],
+    [() => vault.delete({ final: "true" }), "TypeError", /final/],
     [() => vault.status({ timeoutMs: Infinity }), "InvalidArgumentError", /timeoutMs/],
   ]) {
     await assert.rejects(call, { name, message });
+  }
+});
+
+test("a weak password has its own error, also with a key that the app supplies", async (t) => {
+  const vault = await open(t);
+  const backupKey = new Uint8Array(32);
+  const reasons = { 1: "too-short", 777777: "repeated", Пароль: "common" };
+  for (const [password, reason] of Object.entries(reasons)) {
+    for (const call of [
+      () => vault.register(password),
+      () => vault.register(password, { backupKey }),
+      () => vault.changePassword("the old one", password),
+    ]) {
+      await assert.rejects(call, { name: "WeakPasswordError", reason, charged: "no" });
+      await assert.rejects(call, sdk.InvalidArgumentError);
+    }
   }
 });
 

@@ -31,13 +31,13 @@ tlsFiles:
   cert: cert.pem
   key: key.pem
 
-# Set these for a new site. The defaults mean SoftHSM, because an upgrade cannot change a node's volumes.
 # For a hardware HSM, add its PKCS#11 library to the image, and provision without --init-token.
 hsm:
   module: /usr/lib/softhsm/libsofthsm2.so
   tokenLabel: "" # default: seat-N. It can change only in maintenance
-  # Gives the token a volume. Set false for a hardware HSM.
-  softhsm: true
+  # Required to install a node: false for a hardware HSM, or true for a test, which gives the token a volume.
+  # A site that was installed without this value has SoftHSM, and keeps it in an upgrade.
+  softhsm: null
 
 persistence:
   size: 20Gi # to raise it, see docs/operate/kubernetes.md

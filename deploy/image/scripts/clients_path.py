@@ -60,7 +60,7 @@ async def main(endpoints: list[dict[str, str]], project: str, *command: str) -> 
     for each in endpoints:
         host = f"{project}-node-{each['seat']}.{project}_{each['dc']}"
         await asyncio.start_server(partial(forward, host), "127.0.0.1", urlsplit(each["url"]).port)
-    # The Compose file cannot have this option, because 0.9.0's image would add it a second time.
+    # The Compose file cannot have this option, because the image of 0.10.0 adds it too.
     if any(each.startswith("--listen") for each in command):
         command += tuple(f"--token-command={each}" for each in (DEMO_SIGN_IN, *token_commands()))
     process = await asyncio.create_subprocess_exec(*command, f"--connection={CONNECTION}")

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 TENANT = {"iss": "demo", "kid": None, "alg": "EdDSA"}
+OWN_CA = {"ca_file": "ca.pem"}
 
 
 def on_mesh(connection: dict[str, Any]) -> dict[str, Any]:
@@ -40,6 +41,12 @@ def on_loopback(connection: dict[str, Any], ports: str, project: str) -> dict[st
     return connection
 
 
+def for_host(connection: dict[str, Any]) -> dict[str, Any]:
+    """The published addresses, including that of Alertmanager for `doctor`."""
+    connection["admin"]["alertmanager_url"] = f"http://127.0.0.1:{os.environ['MONITOR_PORTS']}9093"
+    return on_loopback(connection, os.environ["HOST_PORTS"], os.environ["PROJECT"])
+
+
 def for_probe(connection: dict[str, Any]) -> dict[str, Any]:
     """The files of the probe's volume, and no admin access."""
     tenant = TENANT | {"private_key_file": "private.pem"}
@@ -47,10 +54,11 @@ def for_probe(connection: dict[str, Any]) -> dict[str, Any]:
 
 
 created, target = map(Path, sys.argv[1:])
-place = [os.environ[name] for name in ("HOST_PORTS", "PROJECT")]
 for name, content in (
-    ("clients/connection.json", on_loopback(on_mesh(json.loads(created.read_text())), *place)),
+    ("clients/connection.json", for_host(on_mesh(json.loads(created.read_text())))),
     ("clients/mesh.json", on_mesh(json.loads(created.read_text()))),
+    # For the folders of `make grant`, which have no tenant's key.
+    ("colleague/connection.json", for_host(json.loads(created.read_text())) | OWN_CA),
     ("probe/connection.json", for_probe(json.loads(created.read_text()))),
     # These ports are inside the probe's container, so they do not follow those of the host.
     ("probe/published.json", for_probe(on_loopback(json.loads(created.read_text()), "1", ""))),

@@ -10,14 +10,16 @@ export XDG_STATE_HOME=$operator/state # for the host key of an SFTP server
 cluster=$ceremony/cluster
 connection=(--connection "$cluster/operator/connection.json")
 storage=("${BACKUP_URL:=}")
-if [[ $BACKUP_URL != /* && -e /run/storage/options ]]; then # a folder takes no options
+# A folder takes no options, and a mistake in them stops only the steps that use the storage.
+if [[ $BACKUP_URL != /* && -e /run/storage/options && $1 =~ ^(backup|try-storage|restore-p) ]]; then
     [ -r /run/storage/options ] || {
         echo "the container's user cannot read storage/options: give the files of that folder mode 0444" >&2
         exit 2
     }
-    while IFS=$' \t\r' read -r option || [ -n "$option" ]; do
-        [[ -z $option || $option == "#"* ]] || storage+=(--storage-option "$option")
-    done </run/storage/options
+    options=$(python3 -P "$here/storage_options.py" /run/storage/options)
+    while read -r option; do
+        [ -z "$option" ] || storage+=(--storage-option "$option")
+    done <<<"$options"
 fi
 
 # The nodes start at the same time. Without a quorum the service still collects ended registrations.
@@ -53,6 +55,28 @@ add-signing-keys() {
     publish
 }
 
+# grant NAME [ROLE]
+grant() {
+    local out=$ceremony/clients/operators/$1
+    [ "$1" != operator ] || out=$cluster/operator
+    [ "$1" != services ] || out=$ceremony/services
+    check_ceremony
+    quorumvault certs issue "$cluster" --operator "$1" ${2:+--role "$2"} --out "$out"
+    rm -f "$out"/*.old
+    publish
+}
+
+# withdraw [NAME]: the stack needs its own two operators, so they get new certificates at once.
+withdraw() {
+    local code=0
+    quorumvault certs withdraw "$cluster" ${1:+--operator "$1"} || code=$?
+    case ${1:-} in
+    operator | services) grant "$1" ;;
+    ?*) rm -rf "$ceremony/clients/operators/$1" ;;
+    esac
+    return $code
+}
+
 rotate-authority() { quorumvault certs authority "$cluster" "$@"; }
 reload() { quietly quorumvault node reload "$1" "${connection[@]}"; }
 
@@ -73,6 +97,8 @@ hand-out-certificates() {
 renew() {
     quorumvault certs renew "$cluster" --all --if-due "$@" 2> >(sed '/^Next, /d' >&2) # that step follows
     hand-out-certificates
+    quorumvault certs renew "$cluster" --operator services --folder "$ceremony/services" --if-due "$@"
+    publish
 }
 
 renew-service() {

@@ -26,7 +26,8 @@ create() {
     quietly quorumvault cluster create cluster --name "$CLUSTER_NAME" --shares-dir words \
         --node "frankfurt@$MESH.11" --node "amsterdam@$MESH.12" --node "paris@$MESH.13" \
         --node "dublin@$MESH.14" --node "stockholm@$MESH.15" \
-        ${GRACE_S:+--grace=$GRACE_S} ${LIMIT:+--limit=$LIMIT} ${SHARDS:+--shards=$SHARDS} ${CLUSTER_OPTIONS:-}
+        ${GRACE_S:+--grace=$GRACE_S} ${LIMIT:+--limit=$LIMIT} ${SHARDS:+--shards=$SHARDS} \
+        ${UNDO_S:+--undo-period=$UNDO_S} ${CLUSTER_OPTIONS:-}
     mkdir tenant
     openssl genpkey -algorithm ed25519 -out tenant/private.pem
     openssl pkey -in tenant/private.pem -pubout -out tenant/public.pem
@@ -49,8 +50,8 @@ found() {
     sync .
 }
 
-# field NAME FOLDER: a value of the folder's cluster file.
-field() { python3 -SPc 'import json, sys; print(json.load(sys.stdin).get(sys.argv[1], 0))' "$1" <"$2/cluster.json"; }
+# field NAME FOLDER [DEFAULT]: a value of the folder's cluster file.
+field() { python3 -SPc 'import json, sys; print(json.load(sys.stdin).get(*sys.argv[1:]))' "$1" "${3:-0}" <"$2/cluster.json"; }
 
 why_refused() {
     local home=/seats/node-$1 token=/seats/token-$1 replace="run 'make replace SEAT=$1'"
@@ -97,7 +98,7 @@ hand_out_config() {
     fi
     local changed=()
     for seat in "${good[@]}"; do
-        diff -rq -x '.*' -I '^node_id *=' /etc/quorumvault "/seats/config-$seat" >/dev/null || changed+=("$seat")
+        diff -rq -x '.*' -I '^node_id *=' -I "^$undo_line" /etc/quorumvault "/seats/config-$seat" >/dev/null || changed+=("$seat")
     done
     ((${#changed[@]} > 0)) || return 0
     (as_seat "${changed[0]}" . config validate --offline) ||
@@ -118,8 +119,9 @@ hand_out_config() {
 [ -e complete ] || create
 grep -qF "\"$MESH.11:" cluster/cluster.json ||
     fail "the vault was created on other networks than $MESH.0/24: set QUORUMVAULT_NET in deploy/.env to the value that it had, and run 'docker compose down' before the next 'up'"
-for name in GRACE_S LIMIT SHARDS; do
-    [[ -z ${!name:-} ]] || { has=$(field "${name,,}" cluster) && [[ ${!name} == "$has" ]]; } ||
+# Of these, only undo_s can be missing from the file.
+for name in GRACE_S LIMIT SHARDS UNDO_S; do
+    [[ -z ${!name:-} ]] || { has=$(field "${name,,}" cluster 604800) && [[ ${!name} == "$has" ]]; } ||
         fail "QUORUMVAULT_$name is ${!name}, but the vault has $has, and that cannot change: remove the variable from deploy/.env, or create a new vault after 'docker compose down -v' has deleted this one"
 done
 publish

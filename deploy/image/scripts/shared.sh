@@ -4,6 +4,7 @@ umask 077
 ceremony=/var/lib/quorumvault-ceremony
 operator=/var/lib/quorumvault-operator
 probe=/var/lib/quorumvault-probe
+undo_line='allow_undo = true # added by the stack'
 
 # put FOLDER FILE…: copy so that no reader sees half a file.
 put() {
@@ -34,9 +35,22 @@ publish() (
     put clients/tenant tenant/private.pem tenant/public.pem
     put clients cluster/ca.pem /tmp/clients/mesh.json /tmp/clients/connection.json
     put "$operator" cluster/ca.pem
-    put "$operator/operator" cluster/operator/cert.pem cluster/operator/key.pem cluster/operator/connection.json
+    put "$operator/operator" cluster/operator/connection.json
     put "$probe" cluster/ca.pem tenant/private.pem /tmp/probe/*.json
+    for each in clients/operators/*/; do
+        [ ! -d "$each" ] || put "$each" cluster/ca.pem /tmp/colleague/connection.json
+    done
+    [ -e services/cert.pem ] || rm -rf services # an interrupted run may have left only the key
+    # The backup service follows the coordinator to a new CA. A failure here must not keep nodes from starting.
+    if [ "$(issuer services)" = "$(issuer cluster/operator)" ] || (quietly quorumvault certs issue cluster --operator services --out services); then
+        put "$operator/operator" services/cert.pem services/key.pem
+    else
+        echo "the backup service keeps its old certificate: correct what the line above names, and run 'make up'" >&2
+    fi
 )
+
+# issuer FOLDER: the CA of the folder's certificate, or nothing if there is no certificate.
+issuer() { [ ! -e "$1/cert.pem" ] || openssl x509 -noout -issuer -in "$1/cert.pem"; }
 
 # signing_keys FILE: those of a connection file, one on each line, if it is of the ceremony's vault.
 signing_keys() {
@@ -100,6 +114,7 @@ provision() {
     put_certificates "$node" "$cluster" "$home"
     echo "$node" >"$home/etc/id"
     cp "$cluster/cluster.json" "$home/etc/"
+    [ ! -e "$cluster/withdrawn.json" ] || cp "$cluster/withdrawn.json" "$home/etc/"
     cp "$ceremony/tenant/public.pem" "$home/etc/tenant.pem"
     sed "s,/var/lib/quorumvault-token,$token," /etc/quorumvault-softhsm2.conf >/tmp/softhsm2.conf
     SOFTHSM2_CONF=/tmp/softhsm2.conf quietly quorumvault hsm provision \
@@ -112,6 +127,15 @@ provision() {
     sync -f "$home" "$token" "$pins"
 }
 
+# Nodes of 0.10.0 refuse allow_undo. So the tenant demo gets it only in a vault that is finalized, and
+# only if this node.toml does not decide that itself.
+demo_gets_undo() {
+    python3 -SPc 'import json, sys, tomllib
+cluster, config = (open(each, encoding="utf-8-sig").read() for each in sys.argv[1:])
+decided = any(each["iss"] == "demo" and "allow_undo" in each for each in tomllib.loads(config)["tenants"])
+sys.exit(decided or json.loads(cluster).get("level", 1) < 6)' "$ceremony/cluster/cluster.json" "$1" 2>/dev/null
+}
+
 # configure SEAT FOLDER: make the node's configuration a copy of FOLDER, with the node's own id.
 configure() (
     copy=/seats/config-$1
@@ -121,8 +145,11 @@ configure() (
     done < <(find -L . -type f -not -path '*/.*' -not -path ./node.toml -print0)
     {
         echo "node_id = $(cat "/seats/node-$1/etc/id")"
-        sed '1s/^\xef\xbb\xbf//; /^node_id *=/d' node.toml
+        sed -e '1s/^\xef\xbb\xbf//; /^node_id *=/d' -e "/^$undo_line/d" node.toml
     } >/tmp/node.toml
+    if demo_gets_undo /tmp/node.toml; then
+        sed -Ei "/^\s*iss\s*=\s*[\"']demo[\"']/i $undo_line" /tmp/node.toml
+    fi
     put "$copy" /tmp/node.toml
     while IFS= read -r -d '' file; do
         [ -e "$file" ] || rm "$copy/$file"

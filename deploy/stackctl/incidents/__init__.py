@@ -1,1 +1,1 @@
-"""Incidents that `make incident` causes for practice, and that the release tests go through."""
+"""Incidents that `make incident` causes for practice. The tests before a release use them too."""

@@ -12,7 +12,7 @@ CONNECTION = "/tenant/connection.json"
 MAX_ACCOUNTS = 200
 GOOD_CALLS = 600
 PAUSE_S = 0.15
-"""Keeps the one account below its limit of 600 requests a minute."""
+"""The pause between two requests. It keeps the account below its limit of 600 requests a minute."""
 
 
 def repeat_an_old_password() -> None:

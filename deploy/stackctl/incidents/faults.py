@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 NODES: Final = tuple(f"node-{seat}" for seat in SEATS)
 STRANGER: Final = 200
-"""The last number of the mesh address of a container that an incident adds."""
+"""The last number in the address of a container that an incident adds to the nodes' network."""
 SPARE_KIB: Final = 200 * 1024
 SPARE_FILES: Final = 2000
 FIRST_BACKUP_S: Final = 300
@@ -45,7 +45,7 @@ class Fault(Protocol):
 
 @dataclass(frozen=True)
 class Restart:
-    """Services restart, and so notice the faults before this one."""
+    """Restarts services, so that they notice the faults that the incident lists before this one."""
 
     services: tuple[str, ...]
 
@@ -57,7 +57,7 @@ class Restart:
 
 @dataclass(frozen=True)
 class RestartAfterRepair:
-    """A service remembers the faults before this one, until it restarts."""
+    """Restarts a service during the repair, because it remembers the earlier faults until then."""
 
     service: str
 
@@ -80,7 +80,7 @@ class Reload:
 
 @dataclass(frozen=True)
 class Edit:
-    """A file gets other content at some seats. `file` has "{}" in place of the seat."""
+    """Changes a file at some seats. In the path `file`, "{}" stands for the seat's number."""
 
     file: str
     seats: tuple[int, ...]
@@ -137,7 +137,7 @@ def _shortened(machine: Machine, certificate: str) -> str:
 
 
 class DeletedShards:
-    """The shard files of all backups are gone. They only get another name, so nothing is lost."""
+    """Makes the shard files of all backups seem deleted. They are only renamed, not lost."""
 
     def cause(self, machine: Machine) -> None:
         folder, end = machine.path("backups"), time.monotonic() + FIRST_BACKUP_S
@@ -321,7 +321,7 @@ class ReadOnlyDisk:
 
 @dataclass(frozen=True)
 class Limit:
-    """A container gets a lower limit. `field` is its name in `docker inspect`."""
+    """Lowers a resource limit of a container. `field` names the limit in `docker inspect`."""
 
     service: str
     field: str
@@ -345,7 +345,10 @@ class Limit:
 
 @dataclass(frozen=True)
 class Firewall:
-    """Nodes drop the packets that match an iptables rule, in which MESH is their network."""
+    """Makes nodes drop the packets that match an iptables rule.
+
+    In `match`, the word MESH stands for the network between the nodes.
+    """
 
     nodes: tuple[str, ...]
     match: str
@@ -391,7 +394,7 @@ class TakenAddress:
 
 @dataclass(frozen=True)
 class ForgottenContainer:
-    """A second container without a network runs the node of a seat, and holds its store."""
+    """Runs a seat's node in a second container without a network, which locks the node's store."""
 
     seat: int
 

@@ -20,12 +20,12 @@ EXTRA_LABEL: Final = "quorumvault.incident"
 
 
 def is_mounted(path: Path) -> bool:
-    """Unlike `Path.is_mount`, this also finds a bind mount."""
+    """Whether the path is a mount point. Unlike `Path.is_mount`, it also finds a bind mount."""
     return run("mountpoint", "--quiet", path).returncode == 0
 
 
 class Machine:
-    """The machine of a stack, as root sees it."""
+    """Root's access to the host on which a stack runs."""
 
     def __init__(self, stack: Stack) -> None:
         self.stack = stack
@@ -37,7 +37,7 @@ class Machine:
         return f"{self.stack.project}-{service}"
 
     def inspect(self, service: str, template: str) -> str:
-        """A value of the container; empty if there is no such container."""
+        """Return a value from `docker inspect`; empty if the service has no container."""
         name = self.container(service)
         return run("docker", "container", "inspect", f"--format={template}", name).stdout.strip()
 
@@ -50,7 +50,10 @@ class Machine:
         return Path(found.strip(), rest)
 
     def mesh_address(self, last_number: int) -> str:
-        """An address on the mesh. That of node N ends in 1N."""
+        """Return an address on the network between the nodes.
+
+        The address of the node in seat N has the last number 10 + N.
+        """
         return f"{self.stack.settings.net}.0.{last_number}"
 
     def pid(self, service: str) -> int:

@@ -36,7 +36,11 @@ def incident(stack: Stack, _options: Sequence[str]) -> None:
 
 
 def _machine(stack: Stack) -> Machine:
-    """Only the stack for trying has all five tokens and the ceremony on one machine."""
+    """Return access to the stack's machine, or refuse if incidents cannot run there.
+
+    They need the trial stack of `make up`, which has all five HSM tokens and the ceremony's files
+    on one machine.
+    """
     needed = {"ceremony", *(f"token-{seat}" for seat in SEATS)}
     if not (needed <= stack.volumes and stack.folder.exists()):
         raise StackError(
@@ -120,7 +124,7 @@ def _undo(machine: Machine) -> None:
 
 
 def abandon(stack: Stack) -> None:
-    """Remove what would keep `make down` from deleting the volumes and networks."""
+    """Remove an incident's containers and mounts, which would make `make down` fail."""
     machine = Machine(stack)
     if not machine.notes.exists():
         return

@@ -9,7 +9,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 LIFETIME = dt.timedelta(seconds=60)
-"""Long enough for the nodes to load it, because they refuse an expired one."""
+"""The certificate's remaining lifetime.
+
+The nodes need this time to load it, because they refuse a certificate that has already expired.
+"""
 
 if __name__ == "__main__":
     old = x509.load_pem_x509_certificate(sys.stdin.buffer.read())

@@ -34,15 +34,15 @@ from stackctl.incidents.faults import (
 
 
 class Incident(NamedTuple):
-    """One row of the table.
+    """One incident, with its cause, its symptoms and its repair.
 
     Attributes:
         story: what has happened.
-        faults: they are caused in this order, and repaired in the same order.
-        alert: the alert that is sent. No other one pages, except for `warned_by`.
+        faults: its faults, which are caused in this order, and repaired in the same order.
+        alert: the alert that is sent. No other alert pages anybody, except for `warned_by`.
         signs: words that name the cause, in an alert, `make status`, `cluster guesses`, `events` or
             the last line of a log.
-        advice: the words, there or in the alert's runbook, that lead to the repair.
+        advice: words that lead to the repair, in one of those places or in the alert's runbook.
         source: a public report of the same cause in another system.
         needs_own_probe: the alert fires only if the probe has a tenant of its own.
         warned_by: an alert that pages before the harm begins.

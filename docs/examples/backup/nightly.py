@@ -1,14 +1,16 @@
 """Make a backup without asking anything. For cron, a systemd timer or a job scheduler.
 
-python nightly.py PROFILE PATH...
+QUORUMVAULT_CONNECTION=vault.json python nightly.py ACCOUNT PROFILE PATH...
 """
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from pathlib import Path
 
+from quorumvault import Vault
 from quorumvault.backup import (
     AnotherWriter,
     Backup,
@@ -43,9 +45,14 @@ class Meter(Progress):
 
 
 def main() -> int:
-    """Back up what changed. The device has the settings and the key, so it needs no vault."""
-    profile, *paths = sys.argv[1:]
-    with Backup(None, Path(profile)) as backup:
+    """Back up what changed. The vault is asked only whether it still has the key."""
+    account, profile, *paths = sys.argv[1:]
+    connection = os.environ["QUORUMVAULT_CONNECTION"]
+
+    def open_vault(state_file: Path) -> Vault:
+        return Vault.from_connection(connection, account, state_file=state_file)
+
+    with Backup(None, Path(profile), vault=open_vault) as backup:
         try:
             made = backup.create(paths, exclude=["*.tmp"], progress=Meter())
         except NotEnabled:
@@ -63,13 +70,13 @@ def main() -> int:
             f"Backup {made.generation}: {made.files} files, {made.bytes} bytes,"
             f" {made.uploaded_bytes} of them uploaded, {made.removed_objects} old objects removed."
         )
-        for kept in made.kept:
-            print(kept.message)
-        for notice in made.notices:
-            print(notice.message)
+        messages = [each.message for each in made.kept] + [each.message for each in made.notices]
+        for message in filter(None, [*messages, made.lock.warning if made.lock else None]):
+            print(message)
         if unfinished := backup.status().unfinished:
             print(f"Open the app when you can: {unfinished}.")
-    return 9 if made.partial else 0
+    is_at_risk = made.lock is not None and made.lock.safety == "at-risk"
+    return 9 if made.partial or is_at_risk else 0
 
 
 if __name__ == "__main__":

@@ -28,7 +28,11 @@ const VERDICTS = {
   degraded: { tone: "warn", title: "Degraded" },
   "no-quorum": { tone: "bad", title: "No quorum" },
 };
-const OVERLOADED = { tone: "warn", title: "Overloaded" };
+// By runbook: the alarms that replace the word Healthy, although they do not degrade the vault.
+const NOT_WELL = new Map([
+  ["Overloaded", { tone: "warn", title: "Overloaded" }],
+  ["MassDeletion", { tone: "bad", title: "Mass deletion" }],
+]);
 const HINDRANCES = ["Overloaded", "IssuerUnavailable"];
 
 const views = {
@@ -149,10 +153,9 @@ function showBanner() {
   const since = last.at ?? openedAt;
   const isStale = now - since > (document.hidden ? STALE_MS + HIDDEN_POLL_MS : STALE_MS);
   const { state } = last;
-  const overload = (state?.alarms ?? []).filter(({ runbook }) => runbook === "Overloaded");
-  const isOnlyOverloaded = state?.verdict === "healthy" && overload.length > 0;
-  const { tone, title } = isOnlyOverloaded
-    ? OVERLOADED
+  const urgent = (state?.alarms ?? []).filter(({ runbook }) => NOT_WELL.has(runbook));
+  const { tone, title } = state?.verdict === "healthy" && urgent.length > 0
+    ? NOT_WELL.get(urgent[0].runbook)
     : VERDICTS[state?.verdict] ?? { tone: "none", title: "Unknown" };
   if (isStale) {
     const before =
@@ -165,7 +168,7 @@ function showBanner() {
     const unavailable = state.shards.filter((shard) => !shard.served).length;
     const isPartial = state.verdict === "degraded" && unavailable > 0;
     const word = isPartial ? `${unavailable} of ${state.shards.length} shards unavailable` : title;
-    const why = [...overload.map(({ text }) => text), ...state.why];
+    const why = [...urgent.map(({ text }) => text), ...state.why];
     setBanner(isCritical ? "bad" : tone, word, outlook(state, unavailable), why);
   }
   setAttribute(document.body, "data-stale", isStale ? "" : null);

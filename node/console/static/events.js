@@ -7,6 +7,7 @@ import { clock, moment } from "./words.js";
 
 const MAX_EVENTS = 500;
 const RETRY_MS = 5000; // after an error that EventSource does not retry by itself (503, no network)
+const ELECTIONS_MS = 60_000; // changes of leaders within this time share a row
 const LEVELS = ["info", "warning", "error"];
 const KINDS = [
   "started", "ready", "not-ready", "leader", "peer-up", "peer-down", "hsm-away", "hsm-back", "room",
@@ -89,7 +90,7 @@ export class Events {
     const before = new Set(this.paused);
     const fresh = this.events.filter((event) => isWanted(event) && !before.has(event)).length;
     setText(this.pause, this.isPaused ? (fresh ? `Resume, ${fresh} new` : "Resume") : "Pause");
-    const rows = (this.isPaused ? this.paused : this.events).filter(isWanted);
+    const rows = foldElections((this.isPaused ? this.paused : this.events).filter(isWanted));
     syncChildren(this.list, rows, ({ key }) => key, newRow, drawRow);
     setText(this.none, this.events.length ? "No event of this level." : "No event yet.");
     setAttribute(this.none, "hidden", rows.length ? "" : null);
@@ -98,6 +99,22 @@ export class Events {
   #showState(text) {
     setText(this.state, text);
   }
+}
+
+/** One fault changes the leaders of many shards, which would bury the event that explains it. */
+export function foldElections(events) {
+  const rows = [];
+  let fold = null;
+  for (const event of events.toReversed()) {
+    if (event.kind !== "leader") rows.push([event]);
+    else if (fold && Date.parse(event.t) - Date.parse(fold[0].t) < ELECTIONS_MS) fold.push(event);
+    else rows.push((fold = [event]));
+  }
+  return rows.reverse().map((row) => {
+    if (row.length === 1) return row[0];
+    const { level, text, shard } = row.at(-1);
+    return { ...row[0], level, shard, text: `${row.length} changes within a minute; the last: ${text}` };
+  });
 }
 
 const CELLS = ["level", "kind", "text"];

@@ -3,7 +3,7 @@
 //
 // Attempts and errors are counted by the node that served them, so they are added up. Exhausted
 // accounts are counted by every node, so the node that has seen the most counts. An outage is a time in
-// which no node was ready.
+// which no node was ready. A bucket is partial if it lacks any node, and sparse if it lacks most.
 
 export const BUCKET_MS = 10_000;
 export const BUCKETS = 90;
@@ -19,7 +19,7 @@ function sum(rows, kind) {
 export class Rates {
   constructor() {
     this.seen = new Map(); // one bucket of one incarnation of a node
-    this.buckets = []; // of the vault, oldest first: {at, isPartial, ...KINDS}; null is unknown
+    this.buckets = []; // of the vault, oldest first: {at, isPartial, isSparse, ...KINDS}; null is unknown
   }
 
   /** Take in one answer. Times are those of the node that gave it. */
@@ -38,23 +38,23 @@ export class Rates {
     const rows = [...this.seen.values()];
     const exhaustions = (node) => sum(rows.filter((row) => row.node === node), "exhaustions");
     const [source] = [...new Set(rows.map(({ node }) => node))].sort((a, b) => exhaustions(b) - exhaustions(a));
-    // Nodes of version 0.9.0 have no history, and enough of them can serve without the others.
-    const mayHaveServed = answering.filter(({ view }) => !view.history?.length).length >= state.threshold;
     this.buckets = Array.from({ length: BUCKETS }, (_, place) => {
       const at = first + place * BUCKET_MS;
       const here = rows.filter((row) => row.at === at);
       const outage = Math.min(...here.map((row) => row.unready_s ?? Infinity));
+      const reporting = new Set(here.map(({ node }) => node)).size;
       return {
         at,
-        isPartial: new Set(here.map(({ node }) => node)).size < state.nodes.length,
+        isPartial: reporting < state.nodes.length,
+        isSparse: reporting <= state.nodes.length / 2,
         attempts: sum(here, "attempts"),
         errors: sum(here, "errors"),
         exhaustions: sum(here.filter(({ node }) => node === source), "exhaustions"),
-        outage: outage === Infinity || (outage > 0 && mayHaveServed) ? null : outage,
+        outage: outage === Infinity ? null : outage,
       };
     });
     // Nodes begin a bucket at slightly different moments, so the newest has the last one's nodes.
-    this.buckets.at(-1).isPartial &&= this.buckets.at(-2).isPartial;
+    for (const flag of ["isPartial", "isSparse"]) this.buckets.at(-1)[flag] &&= this.buckets.at(-2)[flag];
   }
 
   /** The buckets since the first one of which a node knows. */

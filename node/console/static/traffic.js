@@ -1,14 +1,15 @@
 // The service in the last 15 minutes: small charts with a common time axis and a scale each, and a table
-// by minute. Times for which the counts of a node are missing are shaded.
+// by minute. Times for which the counts of most nodes are missing are shaded.
 
 import { svg, html, syncChildren, onResize, setText, setAttribute, setAttributes } from "./dom.js";
 import { BUCKET_MS, BUCKETS } from "./rates.js";
 import { clock, grouped } from "./words.js";
 
+// A sum over the nodes is too low without one of them. Any node knows the other figures.
 const ROWS = [
-  { kind: "attempts", name: "Attempts", tone: "plain" },
+  { kind: "attempts", name: "Attempts", tone: "plain", isSum: true },
   { kind: "exhaustions", name: "Exhausted", tone: "bad" },
-  { kind: "errors", name: "Errors (5xx)", tone: "warn" },
+  { kind: "errors", name: "Errors (5xx)", tone: "warn", isSum: true },
   { kind: "outage", name: "Outage, s", tone: "bad", scale: BUCKET_MS / 1000 },
 ];
 const LEFT = 190; // pixels for names, totals and peaks
@@ -47,7 +48,7 @@ export class Traffic {
     const known = rates.known();
     this.isPartial = known.slice(1).some(({ isPartial }) => isPartial); // nodes start one by one
     const since = known.length % BUCKETS ? `since ${clock(known[0].at)} UTC` : "last 15 minutes";
-    setText(this.since, `${since}; shaded where counts are missing`);
+    setText(this.since, `${since}; shaded where the counts of most nodes are missing`);
     this.#draw();
     this.#table();
   }
@@ -57,7 +58,7 @@ export class Traffic {
     const left = this.#left();
     const wide = Math.max(60, this.width - left);
     const high = ROWS.length * (HIGH + GAP) + AXIS;
-    const totals = ROWS.map(({ kind }) => atLeast(this.rates.total(kind), this.isPartial));
+    const totals = ROWS.map(({ kind, isSum }) => atLeast(this.rates.total(kind), isSum && this.isPartial));
     const sums = ROWS.map(({ name }, i) => `${totals[i]} ${name.toLowerCase()}`);
     setAttributes(this.picture, {
       width: this.width,
@@ -68,7 +69,7 @@ export class Traffic {
     const { buckets } = this.rates;
     const step = wide / BUCKETS;
     const shade = (place) => `M${left + place * step} 0h${step}v${high - AXIS}h-${step}Z`;
-    setAttribute(partial, "d", buckets.map(({ isPartial }, place) => (isPartial ? shade(place) : "")).join(""));
+    setAttribute(partial, "d", buckets.map(({ isSparse }, place) => (isSparse ? shade(place) : "")).join(""));
     this.#axis(axis, left, wide, high);
     ROWS.forEach(({ kind, scale }, place) => {
       const series = buckets.map((bucket) => bucket[kind]);
@@ -102,7 +103,7 @@ export class Traffic {
       return;
     }
     const bucket = this.rates.buckets[place];
-    const values = ROWS.map(({ kind, name }) => `${atLeast(bucket[kind], bucket.isPartial)} ${name.toLowerCase()}`);
+    const values = ROWS.map((row) => `${figure(row, bucket)} ${row.name.toLowerCase()}`);
     setText(this.readout, `${clock(bucket.at)} UTC, ${PER_BUCKET}: ${values.join(", ")}`);
   }
 
@@ -111,12 +112,13 @@ export class Traffic {
     const minutes = this.rates.minutes();
     syncChildren(this.body, minutes, (row) => row.at, newMinute, (row, minute) => {
       setText(row.cells[0], clock(minute.at).slice(0, 5));
-      ROWS.forEach(({ kind }, place) => setText(row.cells[place + 1], atLeast(minute[kind], minute.isPartial)));
+      ROWS.forEach((each, place) => setText(row.cells[place + 1], figure(each, minute)));
     });
   }
 }
 
 const atLeast = (value, isPartial) => (isPartial && value !== null ? "≥ " : "") + grouped(value);
+const figure = ({ kind, isSum }, counts) => atLeast(counts[kind], isSum && counts.isPartial);
 
 const newMinute = () =>
   html("tr", {}, html("td"), ...ROWS.map(() => html("td", { class: "n" })));

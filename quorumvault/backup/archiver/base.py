@@ -1,5 +1,6 @@
 """Chooses which of a device's earlier backups a new one builds on.
 
+A backup is *confirmed* once its device has checked that no other device will delete its chunks.
 There is no I/O here, except through `Candidates.find_unrecorded`.
 
 A new backup uses earlier ones for three purposes, and each purpose needs a different degree of
@@ -57,7 +58,14 @@ class Candidates:
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The backups that a new one builds on. The module's docstring explains the three."""
+    """The earlier backups that a new backup builds on.
+
+    Attributes:
+        last: the backup to compare with, and to carry unreachable files over from.
+        known: the backup that tells which files are unchanged, and which chunks they have.
+        standing: a complete backup in this storage. No device deletes its chunks, so the new backup
+            need not check them.
+    """
 
     last: StoredBackup | None
     known: StoredBackup | None
@@ -65,7 +73,7 @@ class Base:
 
 
 def choose_base(candidates: Candidates) -> Base:
-    """Choose a backup for each of the three purposes."""
+    """Choose the backups to compare with, to find unchanged files in, and to vouch for chunks."""
     last = _choose_last(candidates)
     return Base(last, _choose_known(candidates), _choose_standing(candidates, last))
 
@@ -85,7 +93,11 @@ def _choose_last(candidates: Candidates) -> StoredBackup | None:
 
 
 def _choose_known(candidates: Candidates) -> StoredBackup | None:
-    """A checkpoint counts too, so that an interrupted run is not repeated from the start."""
+    """Choose the backup that tells which files are unchanged.
+
+    An unfinished backup (a checkpoint) qualifies too, so that an interrupted run is not repeated
+    from the start.
+    """
     for backup in (*candidates.own, candidates.remembered):
         if backup is not None and _has_current_chunk_ids(backup, candidates.keys):
             return backup

@@ -1,4 +1,4 @@
-"""Compares a walk with the device's last backup, and carries over what was lost by mishap.
+"""Compares the files found now with the last backup, and carries over those that are unreachable.
 
 To carry over is to list a file as the last backup had it. So the newest backup still has the files
 of an unplugged disk or an unreadable folder, and older backups may expire. A disk can be missing
@@ -38,15 +38,15 @@ EXAMPLES: Final = 3  # each may cost the download of two chunks
 
 @dataclass(slots=True)
 class Counts:
-    """The files below one folder.
+    """Counts the files below one folder, compared with the last backup.
 
     Attributes:
         present: found by the walk.
         earlier: in the last backup, and not carried over, excluded or dropped.
         deleted: those of `earlier` that the walk did not find.
         excluded: in the last backup, and excluded now.
-        overwritten, examples: those of `earlier` with other chunks now; a few as (new, old).
-
+        overwritten: those of `earlier` whose content has changed.
+        examples: a few of the overwritten files, each as (new entry, old entry).
     """
 
     path: EntryPath
@@ -62,12 +62,12 @@ class Counts:
 
 
 class Comparison:
-    """Compares one pass with the last backup.
+    """Compares the files that one pass over the sources finds with those of the last backup.
 
     Args:
         scope: what is backed up.
         walk: the walk of this pass.
-        lost: folders that an earlier pass found lost.
+        lost: folders whose files an earlier pass found missing, as on an unplugged disk.
         copy: returns a file of the last backup with usable chunks; None if they are gone.
 
     Attributes:
@@ -75,12 +75,11 @@ class Comparison:
             over.
         carried: number of files carried over, by the path of their problem.
         unavailable: like `carried`, for files that the storage no longer has.
-        sources: the counts of each top entry.
+        sources: the `Counts` of each source.
         emptied: the counts of the outermost other folders that are empty now, or whose files are
             no longer carried over.
         new_links, new_times: the symlinks, and the paths with a time outside the range of the
             format, that the owner has not been told about yet.
-
     """
 
     def __init__(
@@ -106,7 +105,7 @@ class Comparison:
         self.new_times: list[EntryPath] = []
 
     def merge(self, entries: Iterable[Entry], last: Iterator[Entry]) -> Iterator[Entry]:
-        """The entries of the pass, and those of the last backup that are carried over."""
+        """Yield the entries that this pass found, plus those carried over from the last backup."""
         stack = self._stack
         folder: EntryPath = ()
         for path, new, old in _join(entries, last):
@@ -140,7 +139,10 @@ class Comparison:
         earlier_pass: Iterator[Entry],
         copy: Callable[[File], File | None],
     ) -> Iterator[Entry]:
-        """Add entries that only the previous pass found; they may have moved during this one."""
+        """Yield this pass's entries, plus those that only the previous pass found.
+
+        Such a file may have been moved during this pass, into a folder that was already listed.
+        """
         folder: EntryPath = ()
         for path, new, old in _join(entries, earlier_pass):
             entry = new
@@ -198,7 +200,11 @@ class Comparison:
         return entry
 
     def _cause(self, path: EntryPath) -> EntryPath | None:
-        """Why a path is missing: a problem at or above it, else the outermost lost folder."""
+        """Return the path that explains why `path` is missing, or None if it was deleted.
+
+        That is the nearest unreadable path at or above it, or else the outermost folder above it
+        whose files have vanished, as on an unplugged disk.
+        """
         problems, lost = self._walk.problems, None
         for length in range(len(path), 0, -1):
             above = path[:length]
@@ -245,7 +251,11 @@ class Comparison:
 
 
 def _is_overwritten(new: File, old: File) -> bool:
-    """Chunks alone do not tell: they also change with the key, or with another file of the pack."""
+    """Whether the file was written since the last backup, and now has different chunks.
+
+    Different chunks alone prove nothing: they also change with the key, or when another file in the
+    same pack changes.
+    """
     in_place = new.inode == old.inode and old.ctime_ns not in {0, new.ctime_ns}
     written = in_place or (new.size, new.mtime_ns) != (old.size, old.mtime_ns)
     return written and new.parts != old.parts

@@ -26,25 +26,24 @@ if TYPE_CHECKING:
 
 
 class ChunkIndex:
-    """The chunks under one key, during one backup; safe in several threads.
+    """Tracks the stored chunks of one key during one backup. It is thread-safe.
 
     Args:
         storage: holds the chunks.
         keys: the keys from which chunk names are derived.
         named: chunks that stored backups need, preferred copies first. Other format 1 chunks are
             not reused, because format 1 clients delete them without a removal list.
-        checks: what earlier runs have checked; it receives the checks of this run.
+        checks: the log of chunks that earlier runs have checked; this run adds to it.
 
     Attributes:
         listed: object sizes, from the listing.
         removals: the removal lists at the start of the backup, as `read_removals` returns them.
         unusable: copies that are damaged, missing or about to be removed.
         refused: copies that the storage refuses. They are used only if there is no other way.
-        only: if it is set, no other copy that was stored before this backup is used.
+        only: if set, these are the only previously stored copies that the backup may use.
         chosen: the copy of each chunk that was asked for, by id.
         uploaded: new copies.
         verified: copies that need not be read back.
-
     """
 
     def __init__(
@@ -53,8 +52,10 @@ class ChunkIndex:
         self.storage = storage
         self.keys = keys
         self.checks = checks
-        self.listed = list_chunks(storage, keys)
-        self.removals = read_removals(storage, keys)
+        # Their order does not matter: either may be outdated, and the confirmation asks again.
+        self.listed, self.removals = storage.both(
+            lambda: list_chunks(storage, keys), lambda: read_removals(storage, keys)
+        )
         self.unusable = {chunk for chunks in self.removals.values() for chunk in chunks or ()}
         self.refused: set[ChunkName] = set()
         self.chosen: dict[bytes, Chunk] = {}
@@ -71,16 +72,19 @@ class ChunkIndex:
                 self._copies.setdefault(chunk_id, []).append(copy)
 
     def knows(self, chunk: Chunk) -> bool:
-        """Whether this storage has the same content or should have it, usable or not."""
+        """Whether the storage lists a chunk with this content, or a stored backup refers to one.
+
+        That copy is not necessarily usable.
+        """
         return chunk.id in self._copies
 
     def find(self, wanted: Chunk) -> Chunk | None:
-        """Choose a usable copy of the same content for this backup."""
+        """Choose the stored copy of a chunk that this backup uses; None if no copy is usable."""
         chunk = self.usable_copy(wanted)
         return chunk and self.chosen.setdefault(chunk.id, chunk)
 
     def usable_copy(self, wanted: Chunk) -> Chunk | None:
-        """The copy that `find` would choose."""
+        """Return a usable stored copy of the chunk, or None, without recording it as chosen."""
         if chosen := self.chosen.get(wanted.id):
             return chosen
         for copy in self._copies.get(wanted.id, ()):
@@ -103,7 +107,10 @@ class ChunkIndex:
             return False
 
     def may_keep(self, chunk: Chunk) -> bool:
-        """Whether a new backup may go on using a refused copy of content that it does not have."""
+        """Whether a new backup may keep referring to a chunk that the storage refuses to deliver.
+
+        This matters for carried-over files, whose content cannot be uploaded again.
+        """
         name = (chunk.id, chunk.copy)
         return name not in self.unusable and self._is_allowed(name)
 
@@ -111,25 +118,29 @@ class ChunkIndex:
         return self.only is None or name in self.only
 
     def is_stored(self, chunk: Chunk) -> bool:
-        """Whether the chunk is stored; asks by name if the listing lacks it."""
+        """Whether the storage has the chunk; one that its listing lacks is requested by name."""
         size = self.listed.get((chunk.id, chunk.copy))
         return size == chunk_object_bytes(chunk.length) or has_chunk(self.storage, self.keys, chunk)
 
     def claim(self, chunk_id: bytes, length: int) -> tuple[Chunk, bool]:
-        """The copy for this content, and whether the caller must upload it."""
+        """Choose a stored or new copy of a chunk; also return whether the caller must upload it."""
         new = Chunk(chunk_id, os.urandom(COPY_BYTES), length)
         chunk = self.find(new) or self.chosen.setdefault(chunk_id, new)
         return chunk, chunk is new
 
     def add_upload(self, chunk: Chunk) -> None:
-        """Count a new copy."""
+        """Record that this backup uploads this copy of a chunk, and count its bytes."""
         with self._lock:
             self.uploaded.add(chunk)
             self._copies.setdefault(chunk.id, [])
             self.uploaded_bytes += chunk_object_bytes(chunk.length)
 
     def reject(self, chunks: Iterable[Chunk]) -> None:
-        """Stop using these copies; one that was only refused when it was read may still be kept."""
+        """Stop using these copies of chunks.
+
+        A copy that the storage has merely refused to deliver is not marked as unusable, because it
+        may be intact. See `may_keep`.
+        """
         for chunk in chunks:
             if chunk in self.verified or (chunk.id, chunk.copy) not in self.refused:
                 self.unusable.add((chunk.id, chunk.copy))
@@ -138,7 +149,10 @@ class ChunkIndex:
     def resolve(
         self, file: File, find: Callable[[Chunk], Chunk | None] | None = None
     ) -> File | None:
-        """The file with usable copies of its chunks; None if `find` has none for one of them."""
+        """Return the file's entry with each chunk replaced by a usable stored copy.
+
+        Returns None if `find` has no copy of one of the chunks.
+        """
         parts: list[Part] = []
         for chunk, offset, length in file.parts:
             copy = chunk and (find or self.find)(chunk)

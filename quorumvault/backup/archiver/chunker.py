@@ -62,7 +62,7 @@ PACK_SPREAD_BYTES: Final = 1_572_864
 PACK_ENTRIES: Final = 4_096
 """The limit on entries in a pack, which are kept in memory until the pack is stored."""
 KEPT_ENTRIES: Final = 12_000
-"""The limit on the files of kept packs that wait in memory with them."""
+"""The open pack is closed once this many entries of reused packs wait in memory behind it."""
 FILE_WEIGHT_BYTES: Final = 512
 """Added to each file's size, so that a pack of tiny files ends too."""
 EDGE_BYTES: Final = 256
@@ -77,12 +77,12 @@ _Read: TypeAlias = "Callable[[memoryview, int], None]"  # fills a buffer from an
 
 
 class Chunker:
-    """Turns what a walk finds into entries, and uploads their chunks.
+    """Turns the files that a walk finds into backup entries, and uploads their chunks.
 
     `known` has the entries of an earlier backup or pass under the same key. A file that has not
     changed since then is not read again. With `pads`, a pack is filled up to `PACK_MIN_BYTES`,
-    which hides the size of a small file that is the only change. `kept` is `KeptPacks.entry`, or
-    None if no pack is kept.
+    which hides the size of a small file that is the only change. `kept` returns the entry of a
+    small file whose earlier pack is reused; it is None if no pack is reused.
     """
 
     def __init__(
@@ -120,7 +120,10 @@ class Chunker:
         self._progress = Progress()  # of the file that is being read
 
     def __iter__(self) -> Iterator[Entry]:
-        """The entries in the order of the walk; raises Cancelled, SourceError or StorageError."""
+        """Yield the entries in the order of the walk.
+
+        It raises Cancelled, SourceError or StorageError.
+        """
         for count, (found, unchanged) in enumerate(self._found, 1):
             check_stop(self._stop)
             self._databases.check_before(found.path)
@@ -207,14 +210,17 @@ class Chunker:
         self._walk.problems.changing(found.path, attempt, found.database, is_sqlite=is_sqlite)
 
     def _can_copy(self, found: Found, descriptor: int) -> bool:
-        """Whether the file belongs to a database of which no copy has been tried yet."""
+        """Whether the file is part of a database that the backup has not yet tried to copy."""
         return (found.database or found.path) not in self._snapshots.tried and (
             found.database is not None
             or (resembles_database(descriptor) and (not is_bulk(found) or is_database(descriptor)))
         )
 
     def _switch_to_copy(self, found: Found) -> bool:
-        """Copy a database that has turned out to be in use; false if that fails."""
+        """Make a local copy of a database that turned out to be in use, and back up that copy.
+
+        Returns False if the database cannot be copied.
+        """
         database = found.database or found.path
         copy = self._snapshots.take(self._walk, database)
         if copy is None:
@@ -323,7 +329,7 @@ class Chunker:
     def _check_worth_uploading(
         self, found: Found, descriptor: int, size: int, hashed: bytes | None
     ) -> None:
-        """Raise ChangedError if the file has changed since the walk, and is unlikely to be saved.
+        """Raise ChangedError if the file is changing so often that uploading it is pointless.
 
         The upload is of use if the file only grows, so that its start still has the digest
         `hashed`. It is also of use if the file changes rarely: the next attempt then has little to
@@ -344,7 +350,11 @@ class Chunker:
     def _finish(
         self, found: Found, descriptor: int, before: os.stat_result, start: bytes | None
     ) -> None:
-        """Check that the file did not change, or else that it still has the digest `start`."""
+        """Raise ChangedError if the file changed while it was read.
+
+        A file that has only grown is accepted: the part that was read must still have the digest
+        `start`.
+        """
         is_sqlite = may_be_database(before.st_size) and is_database(descriptor)
         if is_sqlite:
             check_not_half_written(self._walk, found.path, descriptor)
@@ -373,7 +383,10 @@ class Chunker:
         self._pack_bytes = 0
 
     def _pad(self, pack: bytearray) -> int:
-        """Add zeros to a short pack, unless it is stored without them; returns its length."""
+        """Pad a short pack with zeros, and return its new length.
+
+        A pack that the storage already has without padding is not padded.
+        """
         length = self._pack_bytes
         if not self._pads or length >= PACK_MIN_BYTES:
             return length
@@ -392,7 +405,7 @@ class Chunker:
 
 
 class _Earlier:
-    """Finds the earlier entries of files, in the order of the walk."""
+    """Looks up files in an earlier backup or pass; paths must be asked for in sorted order."""
 
     def __init__(self, known: Iterator[Entry]) -> None:
         self._known = known

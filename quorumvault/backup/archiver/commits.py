@@ -39,14 +39,17 @@ _LARGEST_PAGE_BYTES: Final = 65_536
 
 
 class IndexReading(NamedTuple):
-    """The two copies of the header that begin an index. A commit writes one after the other."""
+    """The two copies of the header at the start of a database's `-shm` file.
+
+    A commit writes one copy after the other.
+    """
 
     first: bytes
     second: bytes
 
 
 UNREAD: Final = IndexReading(b"", b"")
-"""Stands for an index that cannot be read, or that no program has open."""
+"""The placeholder for a `-shm` file that cannot be read, or that no program has open."""
 
 
 class Writer(NamedTuple):
@@ -64,7 +67,7 @@ class Journal(NamedTuple):
 
 
 class WalEnd(NamedTuple):
-    """The bytes of a write-ahead log up to its last commit, and the salt in its header."""
+    """The size of a write-ahead log up to its last commit, and the salt in its header."""
 
     size: int
     salt: bytes
@@ -72,14 +75,13 @@ class WalEnd(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """What one look at the databases has found.
+    """The state of the databases' logs and locks, as observed at one point in time.
 
     Attributes:
-        readings: for each database with an index, all readings of it, from before and after the
-            moment.
-        wal_writers: the writers of write-ahead logs.
-        journals: the writers of the other databases.
-
+        readings: for each database with a `-shm` file, the headers that were read from that file
+            before and after that point.
+        wal_writers: the processes that are writing to a write-ahead log.
+        journals: the rollback journals of the other databases that have a writer.
     """
 
     readings: Mapping[EntryPath, Sequence[IndexReading]]
@@ -88,7 +90,7 @@ class Look:
 
 
 def committing_databases(look: Look) -> set[EntryPath]:
-    """The databases that may hold half of a commit, by the three signs above."""
+    """Return the databases whose logs or locks show that they may hold half of a commit."""
     return _with_moving_log(look) | _with_complete_journal(look) | _locked_together_with_log(look)
 
 
@@ -117,7 +119,7 @@ def _locked_together_with_log(look: Look) -> set[EntryPath]:
 
 
 def wal_ends(look: Look) -> dict[EntryPath, WalEnd]:
-    """Where each write-ahead log ended at the first reading of its index, if that is known."""
+    """Return where each write-ahead log ended when its `-shm` file was first read, if known."""
     ends = {database: _wal_end(readings[0]) for database, readings in look.readings.items()}
     return {database: end for database, end in ends.items() if end is not None}
 

@@ -1,8 +1,9 @@
 """Confirms that no device deletes a chunk of a manifest that has just been stored.
 
-The order matters. A removal list is deleted after its chunks, so either the lists or the requests
-by name that follow them notice each chunk. A chunk that has passed both for an earlier manifest is
-safe as long as that manifest is there, which is therefore checked last.
+It reads the removal lists first, and then asks the storage for each chunk by name. A device deletes
+a removal list only after the chunks in it, so an endangered chunk is either still in a list or
+already missing. A chunk that has passed both checks for an earlier manifest is safe as long as that
+manifest exists. For such chunks, the last step checks only that the earlier manifest is there.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ if TYPE_CHECKING:
 
 
 class Confirmation:
-    """The checks for the manifest with this name.
+    """Checks that no device will delete the chunks of the newly stored manifest `name`.
 
     Attributes:
-        endangered: the chunks that are gone, or that a device may delete without seeing it.
-
+        endangered: the chunks that are gone, or that a device may delete before it sees the
+            manifest.
     """
 
     def __init__(
@@ -45,11 +46,14 @@ class Confirmation:
 
     @property
     def can_be_continued(self) -> bool:
-        """Whether some chunks are confirmed, and nothing speaks against the others."""
+        """Whether a later run can build on this check: some chunks are safe, and none at risk."""
         return self._has_found_any and not self.endangered
 
     def run(self, chunks: set[Chunk]) -> None:
-        """Set `endangered`; raises StorageError or Cancelled."""
+        """Check the chunks, and store in `endangered` those that are gone or may be deleted.
+
+        It raises StorageError or Cancelled.
+        """
         removals = read_removals(self._storage, self._index.keys)
         # Lists never change, and the index has allowed for those that were refused at the start.
         refused = {name for name, listed in removals.items() if listed is None}
@@ -71,7 +75,10 @@ class Confirmation:
             raise self._storage.refusals.errors[name]
 
     def _protected(self, chunks: set[Chunk]) -> dict[str, set[Chunk]]:
-        """The chunks that were confirmed for the last backup or by failed runs, by manifest."""
+        """Return the chunks that an earlier check found safe, by the manifest that keeps them.
+
+        That manifest belongs to the last backup or to a failed run.
+        """
         history, protected = self._history, {}
         if history.standing is not None:
             protected[history.standing.name] = chunks & history.lists.chunks(history.standing)

@@ -1,11 +1,11 @@
-"""Copies a SQLite database and its logs into the spool, as a power cut could have left them.
+"""Copies a SQLite database and its logs to a temporary file, in a crash-consistent state.
 
 A copy is valid if the database has not changed from before it was read until after its logs were.
 A write-ahead log may get new commits meanwhile, but must not begin again: its checksums let SQLite
 find the last whole commit. No page is interpreted, so an encrypted database needs no key.
 
 The first attempt takes no lock, so that a quiet app notices nothing. The others take a reader's
-locks, which make the database rest. `joint_copy.py` makes the attempts for several databases.
+locks, which stop writes to the database. `joint_copy.py` makes the attempts for several databases.
 """
 
 from __future__ import annotations
@@ -44,7 +44,8 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.entries import EntryPath
 
 LOCKED_TRIES: Final = 4
-"""Even under the locks, a log can appear, begin again and be truncated, once each."""
+"""The most attempts to copy a database while holding its locks. Even then, its log can appear,
+restart and be truncated, and each of these can spoil one attempt."""
 MAX_BLOCKED_S: Final = 4.0
 """The longest that commits are held up. Python's `sqlite3` gives up on a lock after 5 s."""
 
@@ -53,7 +54,7 @@ _WAL_MAGICS: Final = (b"\x37\x7f\x06\x82", b"\x37\x7f\x06\x83")
 
 
 class BusyError(Exception):
-    """The database could not be made to rest; the message says why."""
+    """The database did not stay unchanged for long enough to be copied; the message says why."""
 
 
 class LockedError(BusyError):
@@ -61,7 +62,7 @@ class LockedError(BusyError):
 
 
 class DatabaseCopy:
-    """Copies the database at `path`, which is open as `descriptor`."""
+    """Makes a local copy of the SQLite database at `path`, which is open as `descriptor`."""
 
     def __init__(
         self, walk: Walk, path: EntryPath, descriptor: int, spool: Spool, stop: threading.Event
@@ -78,7 +79,10 @@ class DatabaseCopy:
         self._before = os.fstat(descriptor)
 
     def take(self) -> list[Found]:
-        """The database and then its logs; raises BusyError, SpoolError, OSError or Cancelled."""
+        """Copy the database and its logs, and return the copies, with the database first.
+
+        It raises BusyError, SpoolError, OSError or Cancelled.
+        """
         with contextlib.suppress(ChangedError):
             return self._attempt(needs_exact_times=True)
         with read_lock(self._descriptor, SHARED, self._stop) as self._locked:
@@ -92,7 +96,10 @@ class DatabaseCopy:
         raise BusyError
 
     def take_at(self, moment: Moment, *, is_first: bool) -> list[Found]:
-        """One attempt of `take`, for what the database held at a moment; may raise ChangedError."""
+        """Try once to copy the database in the state that `moment` recorded for it.
+
+        Raises ChangedError if the database has changed since then.
+        """
         files, wal_end = moment.files[self._path], moment.wal_ends.get(self._path)
         self._before = os.fstat(self._descriptor)
         if fingerprint(self._before) != files.database:
@@ -120,7 +127,7 @@ class DatabaseCopy:
 
     @property
     def blocks_commits(self) -> bool:
-        """Whether the program has to wait for our lock."""
+        """Whether the backup's lock currently keeps the database's program from committing."""
         return self._locked and not self._walk.is_file(self._wal)
 
     @contextlib.contextmanager

@@ -15,12 +15,16 @@ SQLITE_MAGIC: Final = b"SQLite format 3\0"
 MIN_PAGE_BYTES: Final = 512
 HEAD_BYTES: Final = MIN_PAGE_BYTES
 MIN_DISTINCT_BYTES: Final = 180
-"""The smallest page has 221 different bytes if it is encrypted, give or take 5."""
+"""A file looks encrypted if its first bytes have at least this many distinct values. The smallest
+encrypted database page has 221, give or take 5."""
 _NAME: Final = re.compile(rb"[._-]db3?(?:$|[._-])|sqlite|sqlcipher|database", re.IGNORECASE)
 
 
 def may_be_database(size: int) -> bool:
-    """Whether the size is a whole number of pages, as it is even for an encrypted database."""
+    """Whether a file of this size can be a SQLite database, encrypted or not.
+
+    The size of a database is always a whole number of pages.
+    """
     return not size % MIN_PAGE_BYTES
 
 

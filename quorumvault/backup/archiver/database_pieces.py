@@ -28,12 +28,12 @@ MIN_PIECE_BYTES: Final = 64 << 10
 MAX_PIECES: Final = 4_096
 """Pieces double in size whenever a database would have more, until they are full chunks."""
 MAX_UPLOAD: Final = 1.25
-"""A database that keeps changing is given up once this multiple of its size has been uploaded."""
+"""The upload of a database that keeps changing is abandoned after this multiple of its size."""
 _LENGTH_BYTES: Final = 4  # with this field of a chunk, a piece is a power of 2 and needs no padding
 
 
 def piece_bytes(size: int) -> int:
-    """The length of the pieces of a database of this size."""
+    """Return the length of the small chunks into which a database of this size is cut."""
     piece = MIN_PIECE_BYTES
     while piece * MAX_PIECES < size:
         piece *= 2
@@ -43,10 +43,11 @@ def piece_bytes(size: int) -> int:
 def is_cut_into_pieces(
     found: Found, file: File, earlier: File | None, read: Callable[[memoryview, int], None]
 ) -> bool:
-    """Whether a large file is treated as a database; `earlier` is its entry in the last backup.
+    """Whether a large file counts as a database, and so is cut into small chunks.
 
-    An encrypted database looks like any encrypted file, of which a folder may have thousands. So it
-    also needs a log, a telling name, or a change since the last backup.
+    `earlier` is the file's entry in the last backup. An encrypted database looks like any encrypted
+    file, of which a folder may have thousands. So it also needs a log, a name like that of a
+    database, or a change since the last backup.
     """
     if not may_be_database(file.size):
         return False
@@ -62,15 +63,14 @@ def is_cut_into_pieces(
 
 
 class Progress:
-    """The attempts to upload one database that has no local copy.
+    """Tracks the attempts to upload one database that has no local copy.
 
-    An attempt ends at the first change, and the next one skips the stored pieces. So the attempts
-    get further as long as the link is faster than the changes.
+    An attempt ends when the database changes, and the next one skips the pieces that are already
+    stored. So each attempt gets further, as long as the upload is faster than the changes.
 
     Attributes:
         position: how far the current attempt has read.
         uploads: the pieces that all attempts have queued, each with its length.
-
     """
 
     def __init__(self) -> None:
@@ -85,5 +85,5 @@ class Progress:
         return is_further
 
     def is_in_vain(self, size: int) -> bool:
-        """Whether the attempts have uploaded clearly more than the database has."""
+        """Whether the attempts have uploaded much more than the size of the database."""
         return sum(length for _, length in self.uploads) > MAX_UPLOAD * size

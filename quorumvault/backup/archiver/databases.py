@@ -33,8 +33,9 @@ _SUPER_JOURNAL: Final = re.compile(rb".-mj[0-9A-F]{8,9}$")
 def check_not_half_written(walk: Walk, path: EntryPath, descriptor: int) -> None:
     """Raise ChangedError if SQLite seems to be writing a transaction that no log could undo.
 
-    With `locking_mode=EXCLUSIVE` it holds the same lock between transactions. So an idle database
-    is accepted, and its owner is told. So is one whose program has crashed during such a write.
+    With `locking_mode=EXCLUSIVE`, SQLite holds the write lock even between transactions. So a
+    locked database is accepted if it is idle, and the user is warned. The same applies to a
+    database whose program crashed during a commit to several databases.
     """
     if _needs_super_journal(walk, path):
         # The second look tells a crash from a commit that has just ended.
@@ -48,7 +49,7 @@ def check_not_half_written(walk: Walk, path: EntryPath, descriptor: int) -> None
 
 
 def _needs_super_journal(walk: Walk, path: EntryPath) -> bool:
-    """Whether the journal is that of a commit to several databases.
+    """Whether the database's rollback journal belongs to a commit to several databases.
 
     It then ends with the full path of a super-journal, and with the magic number. SQLite rolls it
     back only if that file exists, which it does not where a backup is restored.
@@ -79,11 +80,10 @@ def is_super_journal(path: EntryPath) -> bool:
 
 
 class Databases:
-    """The databases of one walk.
+    """Checks, during one walk, that no SQLite database changes before its log has been read.
 
     Attributes:
         inconsistent: those that changed before their log was read.
-
     """
 
     def __init__(self, walk: Walk) -> None:
@@ -93,7 +93,7 @@ class Databases:
         self.inconsistent: list[EntryPath] = []
 
     def add(self, found: Found, status: os.stat_result, *, is_sqlite: bool) -> None:
-        """Record the status that a database or a log had when it was read."""
+        """Record that a database or its log was read; a database's file status is kept."""
         if found.database is not None and found.database != found.path:
             if found.database in self._waiting:
                 self._waiting[found.database][1].discard(found.path)
@@ -103,7 +103,11 @@ class Databases:
             self._waiting[found.path] = status, logs
 
     def check_before(self, path: EntryPath | None) -> None:
-        """Check the databases whose logs come before this path; None for all."""
+        """Record as inconsistent the databases that changed before their logs were read.
+
+        Only databases whose logs the walk has passed are checked. `path` is the position of the
+        walk. With None, all remaining databases are checked.
+        """
         if not self._waiting:
             return
         for database in list(self._waiting):

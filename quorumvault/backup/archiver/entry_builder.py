@@ -45,7 +45,7 @@ class _Pack:
 
 @dataclass(slots=True)
 class _Large:
-    """A file with chunks of its own: the known parts, then the pending uploads."""
+    """A large file's parts: first those with stored chunks, then those still being uploaded."""
 
     parts: list[Part] = field(default_factory=list)
     size: int = 0
@@ -78,7 +78,10 @@ class _Large:
 
 
 class EntryBuilder:
-    """A queue of entries; its methods raise the BackupError of a failed upload."""
+    """Holds the entries of files, in order, until their chunks have been uploaded.
+
+    Its methods raise the BackupError of a failed upload.
+    """
 
     def __init__(self) -> None:
         self._waiting: deque[Entry | tuple[File, _Pack | _Large, int]] = deque()
@@ -90,16 +93,16 @@ class EntryBuilder:
         self._waiting.append(entry)
 
     def add_packed(self, file: File, offset: int) -> None:
-        """Add a small file at this offset of the open pack."""
+        """Add a small file that lies at this offset in the pack that is being filled."""
         self._pack.last_offset = offset
         self._waiting.append((file, self._pack, offset))
 
     def end_pack(self, upload: Future[Chunk]) -> None:
-        """Close the open pack, whose upload has begun."""
+        """Finish the pack that was being filled; `upload` is its upload, which has begun."""
         self._pack.upload, self._pack = upload, _Pack()
 
     def drop_pack(self) -> None:
-        """Leave the files of the open pack out."""
+        """Discard the pack that is being filled, with the entries of its files."""
         self._pack.dropped, self._pack = True, _Pack()
 
     def begin_large(self) -> None:
@@ -109,7 +112,10 @@ class EntryBuilder:
     def add_chunk(
         self, start: int, chunk: Chunk | Future[Chunk], ranges: list[tuple[int, int]]
     ) -> None:
-        """Add the chunk at `start` of the file; all but `ranges` (offset, length) are holes."""
+        """Add the chunk that begins at offset `start` of the current large file.
+
+        `ranges` has the offset and length of the data in it. The rest are holes of a sparse file.
+        """
         self._large.pending.append((start, chunk, ranges))
         self._large.ready(wait=False)
 
@@ -118,7 +124,10 @@ class EntryBuilder:
         self._waiting.append((file, self._large, 0))
 
     def completed(self, *, wait: bool = False) -> Iterator[Entry]:
-        """Remove the complete entries at the front; with `wait`, all entries."""
+        """Remove and yield the complete entries at the front of the queue.
+
+        With `wait`, wait for the uploads, and yield all entries.
+        """
         waiting = self._waiting
         while waiting:
             first = waiting[0]

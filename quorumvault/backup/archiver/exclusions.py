@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class Exclusions(Patterns):
-    """The patterns for the sources `paths`, which are spelled as the user gave them."""
+    """The exclude patterns of a backup. `paths` are its sources, as the user spelled them."""
 
     def __init__(self, patterns: Sequence[str] = (), paths: Sequence[pathlib.Path] = ()) -> None:
         super().__init__(patterns)
@@ -66,7 +66,10 @@ class Exclusions(Patterns):
 
 
 def _without_links(names: Sequence[str]) -> str | None:
-    """A full pattern with the real path of its existing folders; None if that is the same."""
+    """Resolve the symlinks in the existing folders of an absolute pattern.
+
+    Returns None if that does not change the pattern.
+    """
     for count in range(len(names) - 1, 0, -1):
         folder = "/" + "/".join(names[:count])
         if os.path.isdir(folder):  # noqa: PTH112 - Path.is_dir may raise

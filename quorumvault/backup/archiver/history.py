@@ -1,4 +1,4 @@
-"""What a new backup builds on: the device's earlier backups, and the chunks of all backups."""
+"""Finds what a new backup builds on: the device's earlier backups, and all stored chunks."""
 
 from __future__ import annotations
 
@@ -100,7 +100,10 @@ def _fetch_candidates(
 
 
 def _lacks_only_manifest(catalog: Catalog, backup: StoredBackup) -> bool:
-    """Whether the manifest is gone but the pages are here, so it was made in this storage."""
+    """Whether the storage lacks a backup's manifest, but still has its list of files (its pages).
+
+    That shows that the backup was made in this storage.
+    """
     if any(each.name == backup.name for each in catalog.backups):
         return False
     try:
@@ -120,7 +123,10 @@ def _sources_of(lists: FileLists, backup: StoredBackup | None) -> tuple[bytes, .
 def _name_device(
     catalog: Catalog, series: Series, device: str | None, last_made: StoredBackup | None
 ) -> list[Notice]:
-    """Name the device, in a new series if its profile is a copy. Returns what to tell the user."""
+    """Choose this device's name in the storage, and return notices for the user.
+
+    If the profile is a copy of another device's profile, this device starts a new series.
+    """
     if series.is_copy(catalog, device):
         former = series.state.device
         series.fork()
@@ -148,11 +154,13 @@ class BackupHistory:
     """The backups that were there when a run began.
 
     Attributes:
-        last, known, standing: the backups to build on; `archiver.base` explains them.
+        last: the backup to compare with, and to carry unreachable files over from.
+        known: the backup that tells which files are unchanged, and which chunks they have.
+        standing: a complete backup in this storage. No device deletes its chunks, so the new backup
+            need not check them.
         sources: the full paths of the last backups' sources; only their names for format 1.
         has_backups: whether this device has completed a backup in any storage.
         notices: what to tell the user about these backups. The run adds to them.
-
     """
 
     catalog: Catalog
@@ -182,13 +190,14 @@ class BackupHistory:
         return [*newest.values()]
 
     def chunk_index(self, checks: CheckLog, *, check_all: bool) -> ChunkIndex:
-        """Index the stored chunks. Those in a backup count as verified, unless `check_all`."""
+        """Build the index of the stored chunks that the new backup may reuse.
+
+        Chunks that a backup already uses need not be read back, unless `check_all` is set.
+        """
         catalog = self.catalog
-        backups = [
-            each
-            for each in catalog.backups
-            if each.keys == catalog.keys and self.lists.is_readable(each)
-        ]
+        backups = [each for each in catalog.backups if each.keys == catalog.keys]
+        self.lists.download_many(backups)
+        backups = [*filter(self.lists.is_readable, backups)]
         used = self.lists.chunks(*backups)
         preferred = set() if self.known is None else self.lists.chunks(self.known) & used
         index = ChunkIndex(
@@ -211,7 +220,7 @@ class BackupHistory:
         return index
 
     def _replaced_by_others(self) -> set[str]:
-        """The names of the backups that other devices have replaced with a finished one.
+        """The names of other devices' backups that already have a newer, finished backup.
 
         Such a device may be offline, and remove their chunks before it sees the new backup
         (backup-format.md, Shared chunks).
@@ -227,7 +236,10 @@ class BackupHistory:
         return names
 
     def settle_damage(self) -> list[Notice]:
-        """After a backup, keep as damaged only what a backup needs and no other copy replaces."""
+        """Update the record of damaged objects after a backup, and return notices for the user.
+
+        A chunk stays in the record only if some backup needs it and it has no intact copy.
+        """
         catalog, damaged = self.catalog, self.catalog.damaged | self.damage.avoided
         lacking: set[str] = set()
         for keys in catalog.all_keys if catalog.damaged else ():

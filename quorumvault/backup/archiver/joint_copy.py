@@ -1,7 +1,7 @@
 """Copies several SQLite databases as they were at one moment.
 
-The first attempt takes no lock. Each later one takes a reader's locks on the databases that have
-changed too early, and releases each lock as soon as its database is copied. A small copy
+The first attempt takes no lock. Each later one takes a reader's locks on the databases that changed
+before they could be copied, and releases each lock as soon as its database is copied. A small copy
 from an earlier attempt is used again if its database has not changed, so later attempts are short.
 """
 
@@ -33,15 +33,16 @@ ATTEMPTS: Final = 6 * LOCKED_TRIES
 SETTLE_S: Final = 8.0
 """How long all attempts together wait for moments between commits."""
 LOCK_DESCRIPTORS: Final = 20
-"""The descriptors for locks. A database needs one, or two in WAL mode.
-
-One that is left out and then changes again is locked in addition, within half of the process's
-limit. Otherwise the rows that an app moves between many busy databases could be lost.
-"""
+"""The usual number of file descriptors for locking databases. A database needs one, or two in WAL
+mode. If a database gets none and then changes again, it is locked anyway, using at most half of the
+process's limit on descriptors. Otherwise the rows that an app moves between many busy databases
+could be lost."""
 DORMANT_S: Final = 7 * 86_400
-"""A database that has no log and has not changed for this long will hardly do so in a backup."""
+"""A database counts as dormant if it has no log and has not changed for this long. It is then
+unlikely to change during a backup."""
 EXTRA_BYTES: Final = 128 << 20
-"""The most room for the copies of resting databases, and again for those of earlier attempts."""
+"""The most disk space for precautionary copies of idle databases. The same limit applies separately
+to the copies that are kept from earlier attempts."""
 
 
 class _Copy(NamedTuple):
@@ -50,14 +51,14 @@ class _Copy(NamedTuple):
 
 
 class JointCopy:
-    """Copies the `wanted` ones of the `databases`, and notes the state of all.
+    """Copies the `wanted` databases as of one point in time, and notes the state of the rest.
 
-    If any is wanted, the smallest of the others are copied too. One of them may well change during
-    the upload, and a new moment would upload the busy ones again.
+    If any database is wanted, the smallest of the others are copied too. One of them may change
+    during the upload, and the busy databases would then have to be copied and uploaded again.
 
     Attributes:
-        too_busy: the databases that could not be made to rest together with the others.
-
+        too_busy: the databases that did not stay unchanged for long enough to be copied with the
+            others.
     """
 
     def __init__(
@@ -80,13 +81,17 @@ class JointCopy:
         self._extra_bytes = 0
         self._earlier: dict[EntryPath, _Copy] = {}
         self._failures: Counter[EntryPath] = Counter()
-        self._without_lock: set[EntryPath] = set()  # no lock was granted, but they may come to rest
+        self._without_lock: set[EntryPath] = set()  # no lock was granted, but they may become idle
         self._left_out: set[EntryPath] = set()  # of `LOCK_DESCRIPTORS`, in the latest attempt
         self._always_locked: set[EntryPath] = set()
         self.too_busy = set(too_busy)
 
     def take(self) -> tuple[Moment, dict[EntryPath, list[Found]]]:
-        """The moment, and each copied database with its logs; raises Cancelled."""
+        """Copy the databases as of one point in time; raises Cancelled.
+
+        Returns the state of all databases at that point, and the copy of each database with its
+        logs.
+        """
         if self._wanted:
             self._add_small_databases()
         for left in reversed(range(ATTEMPTS)):
@@ -129,7 +134,10 @@ class JointCopy:
     def _find_moment(
         self, stack: contextlib.ExitStack
     ) -> tuple[Moment, dict[EntryPath, DatabaseCopy]]:
-        """A moment, and the databases that have been locked since before it."""
+        """Lock the busiest databases, and wait for a point in time between commits.
+
+        Returns the state of all databases at that point, and the databases that are locked.
+        """
         busiest = self._open_busiest(stack)
         locks = JointLocks(busiest, self._stop)
         stack.callback(locks.release)
@@ -171,7 +179,10 @@ class JointCopy:
     def _copy_all(
         self, moment: Moment, locked: dict[EntryPath, DatabaseCopy], *, is_last: bool
     ) -> tuple[dict[EntryPath, list[Found]], set[EntryPath]]:
-        """The copies from a moment, and the databases that have changed too early."""
+        """Copy the databases as they were at `moment`.
+
+        Returns the copies, and the databases that changed before they could be copied.
+        """
 
         def urgency(path: EntryPath) -> tuple[bool, bool, int]:
             blocks = path in locked and locked[path].blocks_commits
@@ -202,14 +213,17 @@ class JointCopy:
         return copies, changed
 
     def _needs_lock(self, path: EntryPath, at_moment: Files) -> bool:
-        """Whether a database that a failed attempt has not locked has changed as well."""
+        """Whether the next attempt must lock a database that the failed attempt has not locked.
+
+        It must if the database has changed since the state `at_moment`.
+        """
         now = Files.of(self._walk, path)
         if path in self._left_out:
             return now.database != at_moment.database
         return path not in self._failures and now != at_moment
 
     def _unchanged(self, path: EntryPath, moment: Moment) -> list[Found] | None:
-        """The copy from an earlier attempt, if exact timestamps prove that it fits this moment."""
+        """Return an earlier attempt's copy, if the database has provably not changed since."""
         earlier = self._earlier.get(path)
         if (
             earlier is not None

@@ -18,15 +18,15 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.entries import EntryPath
 
 HOLD_S: Final = 0.05
-"""The longest wait while checkpoints are put off, because a program may be waiting to make one."""
+"""The longest that a backup waits while its locks block SQLite's checkpoints. It is short because
+the program that it waits for may itself be waiting to make a checkpoint."""
 
 
 class JointLocks:
-    """The locks of several open databases.
+    """Takes and releases a reader's locks on several open SQLite databases together.
 
     Attributes:
         copies: the databases, without those whose locks were not granted in time.
-
     """
 
     def __init__(self, copies: dict[EntryPath, DatabaseCopy], stop: threading.Event) -> None:
@@ -35,7 +35,7 @@ class JointLocks:
 
     @property
     def may_wait_s(self) -> float:
-        """How long the backup may wait for a program with the locks that it holds now."""
+        """How long the backup may wait for another program, given the locks that it holds now."""
         return 0 if any(copy.blocks_commits for copy in self.copies.values()) else HOLD_S
 
     def acquire(self) -> None:

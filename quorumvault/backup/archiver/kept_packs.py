@@ -48,12 +48,12 @@ _decode_file: Final = msgpack.Decoder(File).decode
 
 @dataclass(slots=True)
 class Pack:
-    """An earlier pack, as far as its files were found with their earlier sizes.
+    """A pack of an earlier backup, with those of its files that still have the same size.
 
     Attributes:
         is_unchanged: the timestamps of all these files prove that they are unchanged.
-        paths: each with a zero byte after it. They are dropped unless the files must be read.
-
+        paths: the paths of these files, each followed by a zero byte. They are dropped unless the
+            files must be read.
     """
 
     chunk: Chunk
@@ -66,17 +66,18 @@ class Pack:
 
     @property
     def is_short(self) -> bool:
-        """Whether it is so small that it should take in the next new files."""
+        """Whether the pack is so small that it should be merged with the next new files."""
         return self.size + self.files * chunker.FILE_WEIGHT_BYTES < chunker.PACK_MIN_BYTES
 
 
 class Survey:
-    """Compares a walk with the `earlier` files; `is_own` if this device has listed them.
+    """Finds the packs of an earlier backup whose files all still exist.
+
+    `earlier` returns the files of that backup, and `is_own` says whether this device made it.
 
     Attributes:
         small_bytes: the size of all files that belong in packs.
-        kept_bytes: the size of those in whole packs.
-
+        kept_bytes: the size of the files in those packs that are still complete.
     """
 
     def __init__(
@@ -101,7 +102,7 @@ class Survey:
         self.small_bytes = self.kept_bytes = 0
 
     def add(self, found: Found) -> None:
-        """Take the next entry of the walk."""
+        """Look at the next file of the walk, and compare a small one with its earlier entry."""
         path, size = found.path, found.size
         if not 0 < size <= chunker.SMALL_BYTES:
             return
@@ -120,7 +121,10 @@ class Survey:
             self._place(path, self._next, unchanged=unchanged)
 
     def finish(self) -> None:
-        """After the walk, find the packs whose files have all moved, in the same order."""
+        """After the walk, find the packs whose files all still exist, but under new paths.
+
+        The files must be in the same order as before.
+        """
         self._begun.clear()
         for earlier in self._earlier() if self._new_paths else ():
             old = earlier[0]
@@ -152,13 +156,17 @@ class Survey:
         self.kept_bytes += pack.size
 
     def packs(self) -> list[Pack]:
-        """The packs to keep. Short ones are merged with new files, so that they do not pile up."""
+        """Return the earlier packs that the new backup should reuse.
+
+        If there are new or changed small files, short packs are left out, so that their files are
+        packed again with those and short packs do not pile up.
+        """
         has_new = self._has_modified or self.kept_bytes < self.small_bytes
         return [pack for pack in self._whole if not (has_new and pack.is_short)]
 
 
 class KeptPacks:
-    """Gives one pass the entries of the files in the `packs` of a survey."""
+    """Supplies the entries of the small files that stay in the `packs` of an earlier backup."""
 
     def __init__(
         self,
@@ -180,7 +188,10 @@ class KeptPacks:
         self._ahead: dict[bytes, bytes] = {}  # entries by path, encoded to save memory
 
     def entry(self, found: Found, unchanged: File | None) -> File | None:
-        """The entry of a small file if its pack is kept; `unchanged` is its earlier entry."""
+        """Return the entry of a small file if its earlier pack is reused, and otherwise None.
+
+        `unchanged` is the file's earlier entry, if its timestamps show no change.
+        """
         if self._to_read and (pack := self._to_read.pop(found.path, None)):
             self._confirm(pack)
         if self._ahead and (encoded := self._ahead.pop(b"/".join(found.path), None)):
@@ -192,7 +203,10 @@ class KeptPacks:
         return None
 
     def _confirm(self, pack: Pack) -> None:
-        """Keep the pack if its files still add up to it, and upload it again if it is lost."""
+        """Read the pack's files again, and keep the pack if their content still matches its id.
+
+        If the storage has lost the pack, it is uploaded again.
+        """
         self._schedule.within_file()
         buffer = self._uploads.get_buffer()
         try:

@@ -1,7 +1,8 @@
-"""What a backup leaves out of a source without being asked.
+"""Recognises what a backup leaves out of a source without being asked.
 
-The storage would contain itself. A profile or a file of digits holds a key, perhaps that of another
-backup. A socket or a named pipe has no contents.
+The storage's folder is left out because the backup would otherwise contain itself. A profile or a
+file with the 64 digits is left out because it holds a key, perhaps that of another backup. A socket
+or a named pipe has no contents to save.
 """
 
 from __future__ import annotations
@@ -27,15 +28,17 @@ _DIGITS_FILE: Final = show_digits(bytes(BACKUP_KEY_BYTES)).encode() + b"\n"
 DIGITS_FILE_BYTES: Final = len(_DIGITS_FILE)
 _DIGITS: Final = re.compile(_DIGITS_FILE.replace(b"0", b"[0-9a-f]"))
 _PROFILES: Final = ({b"key.current"}, {b"key.next"}, {b"lock", b"series.json"})
-"""What a profile has beside `profile.json`. The last is a profile whose key is in a key store."""
+"""A folder is a profile if it has `profile.json` and one of these sets of names. The last set
+identifies a profile whose key is in a separate key store."""
 
 
 class LeftOut:
-    """Recognises these things in the sources; `own` are the folders of this backup.
+    """Recognises the things in the sources that a backup always leaves out.
+
+    `own` holds the folders of the backup itself: its profile and its storage.
 
     Attributes:
         found: what the walks have left out so far.
-
     """
 
     def __init__(self, sources: Sequence[Source], own: Mapping[pathlib.Path, Kind]) -> None:
@@ -51,7 +54,7 @@ class LeftOut:
                 self._by_inode[status.st_dev, status.st_ino] = kind
 
     def own_folder(self, path: EntryPath, status: os.stat_result) -> Kind | None:
-        """Which folder of this backup is at the path, if any."""
+        """Return whether the path is this backup's own profile or storage folder, and which one."""
         return self._by_path.get(path) or self._by_inode.get((status.st_dev, status.st_ino))
 
 

@@ -1,9 +1,9 @@
-"""Watches the files that look like encrypted databases, but have no log, lock or telling name.
+"""Watches files that may be encrypted databases, but have no log, lock or database-like name.
 
-Most of them are archives, videos or encrypted disks. Such a file matters to the moment of a backup
-only if it changes, and the change tells what it is. SQLCipher keeps its salt in the first 16 bytes,
-and a commit with a journal encrypts the rest of the first page again. In WAL mode the first page
-may stay as it is, but a log comes and goes in the folder.
+Most of them are archives, videos or encrypted disks. Such a file needs to be saved together with
+the databases only if it changes, and the change tells what it is. SQLCipher keeps its salt in the
+first 16 bytes, and a commit with a journal encrypts the rest of the first page again. In WAL mode
+the first page may stay as it is, but a log comes and goes in the folder.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ class Lookalikes:
         self._first: dict[EntryPath, _State] = {}
 
     def add(self, walk: Walk, path: EntryPath, descriptor: int) -> None:
-        """Note the state of an open file, unless it is known; raises OSError."""
+        """Record the state of an open file the first time that it is seen; raises OSError."""
         self._first.setdefault(path, _state(walk, path, descriptor))
 
     def changed(self, walk: Walk) -> tuple[set[EntryPath], set[EntryPath]]:
-        """The files that have changed as only a database does, and those that may have."""
+        """Return the changed files that are certainly databases, and those that may be."""
         certain, possible = set(), set()
         for path, first in self._first.items():
             status = walk.status(path)

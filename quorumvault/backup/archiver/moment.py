@@ -1,4 +1,4 @@
-"""Notes the state of several SQLite databases at one moment, between two commits, without a lock.
+"""Records the state of several SQLite databases at one time between commits, without a lock.
 
 This file reads their files and locks, and waits. `archiver.commits` decides what the readings mean.
 """
@@ -52,7 +52,10 @@ _JOURNAL_HEADER_BYTES: Final = 28  # between transactions they are zeros, or the
 
 
 class Files(NamedTuple):
-    """The fingerprints of a database and its logs; None for one that is missing or empty."""
+    """The inode, size and timestamps (the *fingerprint*) of a database and each of its logs.
+
+    A field is None if that file is missing or empty.
+    """
 
     database: tuple[int, ...] | None
     journal: tuple[int, ...] | None
@@ -60,26 +63,27 @@ class Files(NamedTuple):
 
     @classmethod
     def of(cls, walk: Walk, database: EntryPath) -> Files:
-        """The fingerprints as they are now."""
+        """Read the current inode, size and timestamps of the database and of its logs."""
         statuses = map(walk.status, (database, *logs_of(database)))
         return cls(*(fingerprint(each) if each and each.st_size else None for each in statuses))
 
     @property
     def size(self) -> int:
-        """The bytes of the three files together."""
+        """The total size in bytes of the database, its journal and its write-ahead log."""
         return sum(each[1] for each in self if each)
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """What databases held at one moment.
+    """The state of several databases at one point in time.
 
     Attributes:
-        files: from just before the moment. They describe it if they are still the same after it.
-        wal_ends: for the logs that were in use.
-        committing: databases that may have been in the middle of a commit to several of them.
-        stalled: those of them that have not changed for `WAIT_S`.
-
+        files: the inode, size and timestamps of each database and its logs, taken just before that
+            point. They are valid only if they are still the same after it.
+        wal_ends: where each write-ahead log that was in use ended.
+        committing: the databases that may have been in the middle of a commit, which can span
+            several databases.
+        stalled: the databases in `committing` that have not changed for `WAIT_S` seconds.
     """
 
     files: dict[EntryPath, Files]
@@ -89,12 +93,15 @@ class Moment:
 
     @property
     def unsettled(self) -> set[EntryPath]:
-        """The databases whose commits are worth waiting for."""
+        """The databases that may be in the middle of a commit, except those that have stalled."""
         return self.committing - self.stalled
 
 
 class Observer:
-    """Looks for moments of the same databases, and learns which of them are busy or stalled."""
+    """Waits for a point in time at which none of the given databases is in a commit.
+
+    Over repeated calls, it learns which databases are busy, and which have stalled in a commit.
+    """
 
     def __init__(self, walk: Walk, databases: Iterable[EntryPath], stop: threading.Event) -> None:
         self._walk = walk
@@ -130,7 +137,7 @@ class Observer:
     def _note_stalled(
         self, committing: set[EntryPath], files: dict[EntryPath, Files], read_at: float
     ) -> set[EntryPath]:
-        """Return the databases that have been committing for `WAIT_S`, with unchanged files."""
+        """Return the databases that have been in a commit for `WAIT_S` without any change."""
         earlier, self._committing_since = self._committing_since, {}
         stalled = set()
         for path in committing:
@@ -142,7 +149,7 @@ class Observer:
 
 
 def _journals_of_writers(walk: Walk, databases: Iterable[EntryPath]) -> list[Journal]:
-    """The transactions that have locked a database exclusively, each with its journal's header.
+    """Find the databases that a writer has locked exclusively, and read their journals' headers.
 
     The header gets its magic number only after a sync. A write-ahead log that takes part in the
     same commit may have that commit long before. A database that writes no log shows only its lock,
@@ -172,10 +179,11 @@ def _journals_of_writers(walk: Walk, databases: Iterable[EntryPath]) -> list[Jou
 def _read_indexes(
     walk: Walk, databases: Sequence[EntryPath]
 ) -> tuple[dict[EntryPath, list[IndexReading]], set[Writer]]:
-    """The readings of each database's index, and the writers of the write-ahead logs.
+    """Read the headers of each database's `-shm` file, and find who is writing to its log.
 
-    Each index is read before and after the moment, and its lock is looked at in between. The
-    busiest databases must come last, because their two readings are closest together.
+    Each file is read before and after the point in time that is being observed, and its lock is
+    looked at in between. The busiest databases must come last, because their two readings are
+    closest together.
     """
     readings: dict[EntryPath, list[IndexReading]] = {path: [] for path in databases}
     writers: set[Writer] = set()
@@ -198,7 +206,10 @@ def _read_indexes(
 def _open_indexes(
     walk: Walk, databases: Iterable[EntryPath], stack: contextlib.ExitStack
 ) -> dict[EntryPath, int]:
-    """The indexes that a program has open. Any other may be out of date, so its log has to rest."""
+    """Open the `-shm` files that some program is using, and return their descriptors.
+
+    An unused `-shm` file may be out of date, so its log must stay unchanged during the copy.
+    """
     indexes = {}
     for path in databases:
         with contextlib.suppress(OSError):

@@ -5,8 +5,9 @@ loses commits ("How To Corrupt An SQLite Database File", 2.2). So a file is clos
 process does not have it open otherwise. Until then its descriptor is kept, for later backups too.
 If descriptors run short, only databases and files that are locked now are kept.
 
-On Linux a write lease proves this: it is granted only if nobody else has the file open, and it
-delays any `open` until our `close`. Without a lease, the descriptors of the process are searched.
+On Linux a write lease proves that closing is safe: it is granted only if nobody else has the file
+open, and it delays any `open` until our `close`. Without a lease, the descriptors of the process
+are searched.
 """
 
 from __future__ import annotations
@@ -35,9 +36,11 @@ if sys.platform == "linux":
     _fcntl: Final = ctypes.PyDLL(None, use_errno=True).fcntl  # it does not release the GIL
 
 BATCH_FILES: Final = 24
-"""The descriptors of the process are searched when this many files are kept that it may not use."""
+"""When this many more descriptors are waiting to be closed, the process's other descriptors are
+searched to find out which files can be closed safely."""
 MAX_BUSY_FILES: Final = 16
-"""The most of those that stay in case the process opens them. The last to change are preferred."""
+"""The most descriptors that stay open only because another thread might be opening the same file.
+The most recently changed files are preferred."""
 BUSY_S: Final = 60.0
 """A database counts as busy for this long after a change."""
 MAX_DESCRIPTORS: Final = 65_536
@@ -69,7 +72,10 @@ class OpenFiles:
             )
 
     def open(self, name: bytes, folder: int, status: os.stat_result) -> int:
-        """Open a file that recently had this status; read it only at given offsets."""
+        """Open the file `name` in `folder`, whose recent file status is `status`.
+
+        The descriptor may be a reused one, so read it only at explicit offsets, as `pread` does.
+        """
         if self._kept:
             with self._mutex:
                 if _identity(status) in self._kept.values():
@@ -97,7 +103,7 @@ class OpenFiles:
                     self.close_unused()
 
     def close_unused(self) -> None:
-        """Close the kept files that the process does not use."""
+        """Close the descriptors whose closing was put off, if it would now release no lock."""
         with self._mutex:
             if not self._kept:
                 return
@@ -127,7 +133,7 @@ class OpenFiles:
             self._search_at = len(self._kept) - busy + BATCH_FILES
 
     def _is_busy(self, status: os.stat_result, refusal: int) -> bool:
-        """Whether another thread may well have opened the file since the search."""
+        """Whether another thread may have opened the file since our descriptors were listed."""
         is_open = refusal == errno.EAGAIN and status.st_dev in self._leasing_devices
         has_changed = abs(time.time() - status.st_ctime) < BUSY_S
         return status.st_nlink > 0 and (
@@ -135,7 +141,10 @@ class OpenFiles:
         )
 
     def _close_under_lease(self, descriptor: int) -> int:
-        """Return 0 if the file is closed, or else the error number of the refusal."""
+        """Close the file while holding a write lease, which proves that nobody else has it open.
+
+        Returns 0 if the file was closed, or else the error number with which the lease was refused.
+        """
         origin = self._origins.pop(descriptor)  # once it is closed, its number may be reused
         # A child that has inherited the descriptor would keep the lease alive.
         refusal = _lease_and_close(descriptor) if origin.forks == self._forks else errno.ENOTSUP

@@ -1,4 +1,4 @@
-"""One pass over the sources: walk, read and upload, carry over, and list everything in pages."""
+"""Walks the sources, uploads changed files, and writes the list of files; that is one *pass*."""
 
 from __future__ import annotations
 
@@ -16,14 +16,12 @@ from quorumvault.backup.archiver.databases import Databases
 from quorumvault.backup.archiver.kept_packs import KeptPacks, Pack
 from quorumvault.backup.archiver.upload import Uploads
 from quorumvault.backup.errors import Damaged
-from quorumvault.backup.format.entries import Chunk
 from quorumvault.backup.format.pages import PageWriter, page_content
 from quorumvault.backup.stored import read_any_copy, spare_page
 from quorumvault.storage.errors import ObjectRefused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
-    from concurrent.futures import Future
 
     from quorumvault.backup.archiver.chunk_index import ChunkIndex
     from quorumvault.backup.archiver.history import BackupHistory
@@ -31,7 +29,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.archiver.schedule import Schedule
     from quorumvault.backup.archiver.scope import Scope
     from quorumvault.backup.catalog import StoredBackup
-    from quorumvault.backup.format.entries import Entry, EntryPath, File, Totals
+    from quorumvault.backup.format.entries import Chunk, Entry, EntryPath, File, Totals
     from quorumvault.backup.options import Controls
 
 NEW_PAGES: Final = 8
@@ -42,12 +40,11 @@ MAX_SHARED: Final = 16_384
 
 @dataclass(frozen=True, slots=True)
 class PassResult:
-    """What a pass listed.
+    """The list of files from one pass over the sources, and the signs that it may be wrong.
 
     Attributes:
-        folders_changed: a file that was moved meanwhile may be missing.
+        folders_changed: a folder changed after it was listed, so a moved file may be missing.
         inconsistent: databases that changed before their logs were read.
-
     """
 
     pages: tuple[Chunk, ...]
@@ -58,7 +55,7 @@ class PassResult:
 
 
 class Passes:
-    """Makes the passes of one backup."""
+    """Runs each pass of one backup: a walk of the sources that uploads what has changed."""
 
     def __init__(
         self,
@@ -89,15 +86,14 @@ class Passes:
         pads: bool,
         add_moved: bool,
     ) -> PassResult:
-        """Make a pass.
+        """Walk the sources once, upload what has changed, and list all entries.
 
         Args:
             known: the result of the previous pass, or else the previous backup.
             packs: the earlier packs to keep.
             lost: folders to carry over.
-            pads: as for `Chunker`.
+            pads: whether to pad short packs, which hides the size of a single changed file.
             add_moved: keep the entries of `known` that this pass does not find.
-
         """
         index = self._index
         self._schedule.start_pass()
@@ -150,7 +146,10 @@ class Passes:
         return iter(()) if backup is None else self._lists.entries(backup)
 
     def _copy(self, uploads: Uploads, chunk: Chunk) -> Chunk | None:
-        """A usable copy of a chunk of the last backup, which may be under a former key."""
+        """Return a chunk of the last backup in a form that the new one can use; None if it is lost.
+
+        If necessary, as after a change of key, its content is downloaded and stored again.
+        """
         copy = self._copies.get(chunk, chunk)
         if copy is None or self._last is None:
             return None
@@ -174,14 +173,13 @@ class Passes:
         self, entries: Iterable[Entry], uploads: Uploads
     ) -> tuple[tuple[Chunk, ...], Totals]:
         index = self._index
-        pages: list[Chunk | Future[Chunk]] = []
+        pages: list[Chunk] = []
 
-        def upload(body: bytes) -> Future[Chunk]:
+        def upload(body: bytes) -> Chunk:
             content = page_content(body)
-            self._lists.add(index.keys, index.keys.chunk_id(content), content)
-            buffer = uploads.get_buffer()
-            buffer[: len(content)] = content
-            return uploads.submit(buffer, len(content), is_page=True)
+            page_id = index.keys.chunk_id(content)
+            self._lists.add(index.keys, page_id, content)
+            return uploads.submit_page(page_id, content)
 
         def store(body: bytes) -> None:
             same = self._pages.get(hashlib.sha256(body).digest())
@@ -194,19 +192,19 @@ class Passes:
         for entry in entries:
             writer.add(entry)
         totals = writer.finish()
-        old = [
-            (number, page)
-            for number, page in enumerate(pages)
-            if isinstance(page, Chunk) and page not in index.uploaded
-        ]
+        old = [(number, page) for number, page in enumerate(pages) if page not in index.uploaded]
         random.SystemRandom().shuffle(old)
         for number, page in old[: max(0, NEW_PAGES - len(pages) + len(old))]:
             pages[number] = upload(self._lists.body(index.keys, page))
-        return tuple(page if isinstance(page, Chunk) else page.result() for page in pages), totals
+        uploads.wait_for_pages()
+        return tuple(pages), totals
 
 
 def read_twice(read: Callable[[], Iterator[Entry]]) -> tuple[Iterator[Entry], Iterator[Entry]]:
-    """Two iterators that share one decoding of a list, unless one falls far behind."""
+    """Return two iterators over the same entries, which decode each entry only once.
+
+    If one iterator falls far behind the other, it reads the list again by itself.
+    """
     shared = read()
     recent: deque[Entry] = deque(maxlen=MAX_SHARED)
     decoded = 0

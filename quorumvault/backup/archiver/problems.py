@@ -34,15 +34,15 @@ class Problem:
 
 
 class Problems:
-    """The problems of one backup.
+    """Collects the files and folders that one backup could not save, with the reasons.
 
     A problem fails a device's first backup unless `skip` is set, because the user is present and
-    can decide. Later backups continue, so that one file never stops the backup of all others. Nor
-    does a database in use stop a first backup, because an app cannot close it for the user, or
-    an entry that is beyond the limits of the format.
+    can decide. Later backups continue, so that one file never stops the backup of all others. Two
+    problems do not stop even a first backup: a database in use, which an app cannot close for the
+    user, and an entry that is beyond the limits of the format.
 
     Args:
-        sources: the full path of each top entry, by its name.
+        sources: the full path of each source, by its name.
         first: whether this is the first backup of the device.
         skip: leave out what can't be read.
 
@@ -56,7 +56,6 @@ class Problems:
         interrupted: databases whose program crashed during a commit to several of them.
         kept_locked: databases that have no local copy because no lock was granted.
         not_copied: why there is no local copy of a database; empty if it changed despite the locks.
-
     """
 
     def __init__(self, sources: Mapping[bytes, bytes], *, first: bool, skip: bool) -> None:

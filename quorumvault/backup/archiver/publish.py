@@ -1,4 +1,4 @@
-"""Stores the manifest of a backup, confirms that all its chunks will stay, and removes old ones."""
+"""Stores a backup's manifest, checks that its chunks will stay, and removes old backups."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from quorumvault.storage.messages import Message
 
 if TYPE_CHECKING:
     import threading
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from quorumvault.backup.archiver.chunk_index import ChunkIndex
     from quorumvault.backup.archiver.history import BackupHistory
@@ -32,7 +32,10 @@ if TYPE_CHECKING:
 
 
 def store_gate(catalog: Catalog) -> None:
-    """Lock out format 1 clients, which delete and reuse chunks without removal lists."""
+    """Store a false newest manifest (the *gate*) that makes format 1 clients ask for an update.
+
+    Those clients must be stopped because they delete and reuse chunks without removal lists.
+    """
     storage, folders = catalog.storage, {folder.name for folder in catalog.folders}
     folders.update(each.keys.folder_v1 for each in catalog.backups if each.is_v1)
     for keys in catalog.all_keys:
@@ -42,15 +45,14 @@ def store_gate(catalog: Catalog) -> None:
 
 
 class Publisher:
-    """Changes the manifests of one device.
+    """Stores and deletes the manifests of one device.
 
-    A backup replaces those under former keys only if `key_is_locked`, which means that the owner
-    can recover its key.
+    A new backup replaces the backups under former keys only if `key_is_locked` is set, which means
+    that the user can recover the new backup's key.
 
     Attributes:
-        sizes: the size of each manifest and each spare of one that was stored.
+        sizes: the size of each stored manifest, and of each spare copy of a manifest.
         left_manifest: the storage failed while a manifest was confirmed, and the manifest stays.
-
     """
 
     def __init__(
@@ -72,21 +74,24 @@ class Publisher:
         self.left_manifest = False
 
     def checkpoint(self, backup: StoredBackup) -> None:
-        """Store an unfinished backup in place of the earlier ones."""
+        """Store the manifest of an unfinished backup, in place of earlier unfinished ones."""
         self._store(backup)
         self._series.delete(self._catalog, self._checkpoints)
         self._checkpoints = [backup.name]
 
     def publish(self, backup: StoredBackup, chunks: set[Chunk]) -> set[Chunk]:
-        """Store and confirm a backup. If chunks need a new copy, withdraw it and return them.
+        """Store a backup's manifest, and confirm that its chunks will stay in the storage.
+
+        If some chunks must be uploaded again, the manifest is deleted, and those chunks are
+        returned. The manifest is read back last. So a storage that was rolled back meanwhile gets
+        the backup again, before older ones are removed in its favour.
 
         If the storage fails as a whole, the manifest stays as it would after a kill. It protects
         the chunks that are confirmed, so that the next run need not request them again.
         """
         confirmation = Confirmation(backup.name, self._history, self._index, self._stop)
         try:
-            obj = self._store(backup)
-            confirmation.run(chunks)
+            obj = self._store(backup, confirm=lambda: confirmation.run(chunks))
         except (BackupError, KeyboardInterrupt) as error:
             is_outage = isinstance(error, StorageError) and not isinstance(error, ObjectRefused)
             self.left_manifest = is_outage and confirmation.can_be_continued
@@ -101,10 +106,11 @@ class Publisher:
             self._catalog.backups.insert(0, backup)
         return endangered
 
-    def _store(self, backup: StoredBackup) -> bytes:
-        self._series.announce(backup.name)
-        self._catalog.storage.sync()  # a killed run may have left chunks that are not synced
-        obj = write_document(self._catalog.storage, backup.keys, backup.name, backup.manifest)
+    def _store(self, backup: StoredBackup, confirm: Callable[[], None] = lambda: None) -> bytes:
+        storage, name = self._catalog.storage, backup.name
+        self._series.announce(name)
+        storage.sync()  # a killed run may have left chunks that are not synced
+        obj = write_document(storage, backup.keys, name, backup.manifest, before_reading=confirm)
         self.sizes += [len(obj)] * 2
         return obj
 
@@ -130,6 +136,12 @@ class Publisher:
             return False
         except ObjectRefused:
             return True
+
+    def make_room(self) -> None:
+        """After a failed run, remove the expired backups, if the newest one still exists."""
+        newest = self._series.last_stored(self._catalog)
+        if newest is None or not is_gone(self._catalog.storage, newest.name):
+            self.remove_expired(spare=self._index.chosen.values())
 
     def remove_expired(self, spare: Iterable[Chunk] = ()) -> int:
         """Delete expired backups, and unused chunks other than `spare`; returns how many.
@@ -174,7 +186,10 @@ class Publisher:
         return deleted
 
     def _is_left_behind(self, backup: StoredBackup) -> bool:
-        """Whether release 0.2.0 has removed the backup, except for the spare of its manifest."""
+        """Whether only the spare copy of this backup's manifest is left.
+
+        Release 0.2.0 does not delete that copy when it removes a backup.
+        """
         storage, keys = self._catalog.storage, backup.keys
         if backup.name not in self._catalog.damaged or not is_gone(storage, backup.name):
             return False

@@ -104,7 +104,7 @@ class BackgroundReadback:
         self._thread.start()
 
     def add(self, chunk: Chunk) -> None:
-        """Add an uploaded chunk."""
+        """Queue an uploaded chunk, to be synced and read back with the next batch."""
         with self._changed:
             self._stored.append(chunk)
             self._bytes += chunk_object_bytes(chunk.length)

@@ -32,16 +32,18 @@ if TYPE_CHECKING:
 SHRUNK: Final = 5
 """The owner is told when a source loses at least 1/SHRUNK of its files."""
 MIN_OVERWRITTEN: Final = 10
-"""The same holds for overwritten files if they are this many; a few databases change every day."""
+"""The owner is told about overwritten files only if there are at least this many, because a few
+databases change every day. They must also be at least 1/SHRUNK of the source's files."""
 MIN_EMPTIED: Final = 100
-"""The owner is told when a folder with this many files is emptied; an outbox often empties."""
+"""The owner is told when a folder with at least this many files is emptied. Smaller folders, such
+as an outbox, are often emptied on purpose."""
 MAX_NAMED: Final = 10
 """A notice names at most this many paths."""
 MAX_KEPT_PATHS: Final = 256
 """A manifest records the origin of at most this many carried-over paths."""
 
 _TOLD_ONCE: Final[dict[Kind, bytes]] = {"socket": b"\0sockets", "pipe": b"\0pipes"}
-"""These come and go, so only the first ones are named."""
+"""Sockets and pipes come and go, so each of the two kinds is reported only the first time."""
 _LEFT_OUT: Final[dict[Kind, str]] = {
     "digits": "Files with the 64 digits of a key are left out; move them to another device",
     "pipe": "Named pipes are left out, because they have no contents",
@@ -52,9 +54,10 @@ _LEFT_OUT: Final[dict[Kind, str]] = {
 
 
 def unmatched_patterns(scope: Scope, history: BackupHistory) -> Iterator[Notice]:
-    """Warn about the patterns that no walk has needed, if they are new.
+    """Warn about new exclude patterns that have matched nothing.
 
-    An older one is no news: a pattern such as *.tmp often has nothing to match.
+    Patterns that the last backup also used are not reported, because a pattern such as *.tmp often
+    has nothing to match.
     """
     earlier = set(history.series.state.patterns)
     for pattern in scope.exclude.unmatched:
@@ -68,7 +71,7 @@ def unmatched_patterns(scope: Scope, history: BackupHistory) -> Iterator[Notice]
 
 
 class Report:
-    """The report of one pass."""
+    """Describes for the user what one pass over the sources carried over, left out or lost."""
 
     def __init__(self, scope: Scope, history: BackupHistory, comparison: Comparison) -> None:
         self._scope = scope
@@ -77,7 +80,10 @@ class Report:
         self._earlier_patterns = history.series.state.patterns
 
     def remember(self) -> None:
-        """Note the patterns and carried-over paths in the series, for the next backup's report."""
+        """Record this backup's exclude patterns and carried-over paths in the device's state.
+
+        The next backup compares with them to decide what is new to the user.
+        """
         state, carried = self._history.series.state, self._comparison.carried
         marks = {self._mark(path, kind) for path, kind in self._scope.left_out.found.items()}
         marks.update({*_TOLD_ONCE.values()}.intersection(state.patterns))
@@ -85,12 +91,12 @@ class Report:
         state.carried = tuple((each.path, carried[each.path]) for each in self.kept_paths())
 
     def kept_paths(self) -> tuple[KeptPath, ...]:
-        """The carried-over paths with their origins, for `Manifest.kept`."""
+        """Return the carried-over paths, each with the backup that last read it from the disk."""
         paths = sorted(self._comparison.carried, key=len)[:MAX_KEPT_PATHS]
         return tuple(map(self._origin, sorted(paths)))
 
     def _origin(self, path: EntryPath) -> KeptPath:
-        """The backup that last read this path."""
+        """Return a carried-over path with the number and time of the backup that last read it."""
         if self._history.last is None or not self._comparison.carried[path]:
             return KeptPath(path, 0, 0)
         last = self._history.last.manifest
@@ -174,7 +180,7 @@ class Report:
         yield from self._history.notices
 
     def _not_as_on_disk(self) -> Iterator[Notice]:
-        """Name the entries of which the backup has less than their owner may expect."""
+        """Warn about the files whose backup may be incomplete, or may differ from the original."""
         scope, comparison = self._scope, self._comparison
         growing = "These files were growing, and are saved as far as they were read"
         problems = scope.problems
@@ -216,7 +222,11 @@ class Report:
             yield Notice("left-out", f"{_LEFT_OUT[kind]}: {self._some(paths)}.")
 
     def _mark(self, path: EntryPath, kind: Kind) -> bytes:
-        """How the series remembers that the owner was told. No pattern has a zero byte."""
+        """Return the marker which records that the owner was told about this left-out path.
+
+        Markers are saved among the exclude patterns. They begin with a zero byte, which no pattern
+        contains.
+        """
         return _TOLD_ONCE.get(kind) or b"\0" + self._scope.problems.text(path).encode()
 
     def _some(self, paths: list[EntryPath]) -> str:
@@ -240,7 +250,10 @@ class Report:
                 yield Notice("source-excluded", message)
 
     def _has_same_content(self, new: File, old: File) -> bool:
-        """Compare two versions of a small file, whose chunk changes with any file of its pack."""
+        """Whether two versions of a small file have the same content.
+
+        Their chunks cannot be compared instead, because a chunk changes with any file in its pack.
+        """
         catalog, last, contents = self._history.catalog, self._history.last, []
         if last and new.size == old.size and len(new.parts) == len(old.parts) == 1:
             for keys, file in ((catalog.keys, new), (last.keys, old)):
@@ -251,7 +264,7 @@ class Report:
         return len(contents) == 2 and contents[0] == contents[1]
 
     def _with_older_backup(self, what: str, path: EntryPath, *, overwritten: bool = False) -> str:
-        """Add to the sentence `what` which older backup still has the files at this path."""
+        """Extend the sentence `what` to say which older backup still has the files at this path."""
         last, days = self._history.last, self._history.series.state.keep_days
         if last is None or all(each.name != last.name for each in self._history.catalog.backups):
             return f"{what}. The backup before this one is no longer in the storage."

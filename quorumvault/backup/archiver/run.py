@@ -1,4 +1,4 @@
-"""Repeats passes over the sources until one gives a backup that can be confirmed.
+"""Repeats passes over the sources until they yield a consistent backup with all its chunks.
 
 A pass reads only what changed since the one before, so every correction is just another pass: for
 postponed files, a moved file, a lost folder, a busy database, or a chunk that needs a new copy.
@@ -77,8 +77,8 @@ class Run:
         self._controls = controls
         check_all = scope.options.check is Check.ALL
         self._index = index = history.chunk_index(checks, check_all=check_all)
-        turn = None if check_all else history.series.state.completed
-        self._schedule = schedule.Schedule(index, turn, self._checkpoint)
+        completed = None if check_all else history.series.state.completed
+        self._schedule = schedule.Schedule(index, completed, self._checkpoint)
         self._passes = Passes(scope, history, index, self._schedule, controls)
         self._publisher = Publisher(history, index, key_is_locked=key_is_locked, stop=controls.stop)
         self._known = history.known
@@ -103,7 +103,7 @@ class Run:
             backup, report = self._publish()
         except StorageFull as error:
             with contextlib.suppress(StorageError):  # free some space for the next attempt
-                self._publisher.remove_expired(spare=self._index.chosen.values())
+                self._publisher.make_room()
             if not any(each.manifest.finished for each in self._history.catalog.backups):
                 raise
             advice = ". Or remove the backups that hold files which you no longer need"
@@ -156,7 +156,7 @@ class Run:
         )
 
     def _look(self) -> set[EntryPath]:
-        """Measure the sources, and refuse unusable ones before anything is written.
+        """Measure the sources, and refuse unusable sources before anything is written.
 
         Returns the databases that have a log, and have changed since the last backup.
         """
@@ -214,7 +214,7 @@ class Run:
         return Survey(files, self._index, self._schedule, is_own=backup is self._known)
 
     def _survey(self, backups: Sequence[StoredBackup | None]) -> list[Survey]:
-        """Compare the sources with the packs of each backup, in one walk."""
+        """Find out, in one walk, which packs of each of these backups could be reused."""
         surveys = [*map(self._new_survey, backups)]
         if surveys:
             with self._scope.walk() as walk:
@@ -280,9 +280,10 @@ class Run:
     def _count_failures(
         self, inconsistent: list[EntryPath], before: dict[EntryPath, int], attempt: int
     ) -> dict[EntryPath, int]:
-        """Count in how many passes in a row each database was inconsistent; give up after too many.
+        """Count for each database how many passes in a row found it inconsistent.
 
-        Databases that fail in turns never reach that count, so the attempts are limited as well.
+        A database is reported as a problem after too many failures. Databases that fail alternately
+        never reach that count, so the total number of attempts is limited too.
         """
         failures = {database: before.get(database, 0) + 1 for database in inconsistent}
         for database, count in failures.items():
@@ -291,7 +292,10 @@ class Run:
         return failures
 
     def _end_stage(self, backup: StoredBackup, *, consistent: bool) -> None:
-        """Store a checkpoint, which lists the files of this pass only if they can be restored."""
+        """Read back the chunks that a long backup has so far, and store a checkpoint.
+
+        The checkpoint lists the files of this pass only if they are consistent and undamaged.
+        """
         damaged = self._read_back(self._history.lists.chunks(backup))
         self._index.reject(damaged)
         if consistent and not damaged:
@@ -304,7 +308,10 @@ class Run:
         return StoredBackup(self._index.keys, name, 0, manifest)
 
     def _checkpoint(self) -> None:
-        """Store an unfinished backup that lists the files so far and reserves the other chunks."""
+        """Store an unfinished backup that lists the files so far.
+
+        It also names the other chunks that this run needs, so that no device removes them.
+        """
         files = {"pages": self._consistent.pages, "totals": self._consistent.totals}
         listed = self._history.lists.chunks(self._backup(**files))
         if not all(map(self._index.is_usable, listed)):

@@ -1,7 +1,7 @@
 """Decides when files are read.
 
-Messages come before pictures, a long backup runs in stages, and every file is read again about once
-a month.
+Messages come before pictures, a long backup is split into stages that each end with a checkpoint,
+and every file is read again about once a month.
 
 A pass over the sources may postpone files. Its result is then stored as a checkpoint, an unfinished
 backup from which the next pass or the next night continues.
@@ -20,10 +20,12 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.entries import Chunk, EntryPath
 
 READ_AGAIN_EVERY: Final = 30
-"""Each backup reads one in this many unchanged files, since a change may keep the timestamps."""
+"""Each backup rereads one in this many seemingly unchanged files, because a file can change without
+getting a new timestamp."""
 STAGE_BYTES: Final = 1 << 30
 STAGE_MIN_S: Final = 30.0
-"""A stage ends after `STAGE_BYTES`, but not sooner than this: each one walks all sources."""
+"""The shortest duration of a stage of a long backup. A stage ends after `STAGE_BYTES`, but each
+stage walks all sources, so it must not be too short."""
 STAGE_MAX_S: Final = 300.0
 """On a slow link a stage ends after this time."""
 BULK_BYTES: Final = 64 << 20
@@ -36,27 +38,29 @@ _BULK: Final = frozenset(
 
 
 def is_bulk(found: Found) -> bool:
-    """Whether its name is that of a picture, a video, a recording or an archive."""
+    """Whether the file is named like a picture, a video, a recording or an archive."""
     return found.path[-1].rpartition(b".")[2].lower() in _BULK and found.database is None
 
 
 class Schedule:
-    """The schedule of one backup.
+    """Decides which files one backup reads now, reads again, or postpones to a later pass.
 
     Args:
         index: knows what was uploaded.
-        turn: the number of backups that this device has completed; None to read all files.
+        completed: the number of backups that this device has completed; None to read all files.
         reserve: stores a checkpoint in the middle of a file.
 
     Attributes:
-        postpones_bulk: this pass leaves out bulk files, unless they share a pack with others.
+        postpones_bulk: this pass leaves out pictures, videos and archives, unless they share a pack
+            with others.
         postponed: this pass has left out a file.
-
     """
 
-    def __init__(self, index: ChunkIndex, turn: int | None, reserve: Callable[[], None]) -> None:
+    def __init__(
+        self, index: ChunkIndex, completed: int | None, reserve: Callable[[], None]
+    ) -> None:
         self._index = index
-        self._turn = turn
+        self._completed = completed
         self._reserve = reserve
         self._reached: EntryPath = ()  # where the last stage ended; the next one gets further
         self._read: set[EntryPath] = set()  # large files, and the first file of each pack
@@ -66,7 +70,7 @@ class Schedule:
         self.postpones_bulk = self.postponed = False
 
     def start_pass(self) -> None:
-        """Begin the next pass."""
+        """Reset the schedule for the next pass over the sources."""
         if self.postponed and not self._ended:  # only bulk files are left
             self.postpones_bulk, self._reached = False, ()
         self.postponed = self._ended = self._resumed = False
@@ -80,11 +84,12 @@ class Schedule:
         if path in self._read:
             return False
         return (
-            self._turn is None or not (int.from_bytes(chunk.id[:4]) + self._turn) % READ_AGAIN_EVERY
+            self._completed is None
+            or not (int.from_bytes(chunk.id[:4]) + self._completed) % READ_AGAIN_EVERY
         )
 
     def was_read(self, path: EntryPath) -> None:
-        """Note that the pack that begins with this file has been read."""
+        """Record that this file, or the pack that begins with it, has been read in this backup."""
         self._read.add(path)
 
     def postpones(self, found: Found, *, packed: bool, in_pack: bool) -> bool:
@@ -105,7 +110,10 @@ class Schedule:
         return False
 
     def within_file(self) -> None:
-        """Keep other devices from removing the chunks of a file that takes many stages."""
+        """Store a checkpoint in the middle of a file whose upload is taking very long.
+
+        The checkpoint keeps other devices from removing the chunks that are already uploaded.
+        """
         if self._has_used(self._stages + 1):
             self._stages += 1
             self._reserve()

@@ -1,4 +1,4 @@
-"""What one backup covers: the named sources, the earlier ones, and what is excluded or dropped."""
+"""Works out what one backup covers: its sources, those of earlier backups, and the exclusions."""
 
 from __future__ import annotations
 
@@ -30,11 +30,13 @@ if TYPE_CHECKING:
 
 
 class Scope:
-    """The sources of one backup; `own` are its profile and its storage, if that is a folder.
+    """The sources of one backup.
+
+    `own` holds the folders of the backup itself: its profile, and its storage if that is a folder.
 
     Attributes:
         sources: the sources to walk.
-        locations: the full path of each top entry, by its name; only the name if that is unknown.
+        locations: the full path of each source, by its name; only the name if that is unknown.
         not_named: sources of earlier backups that were not named this time, and are carried over.
         carried: how many files the last backup carried over, by path; 0 if that is unknown.
         unknown_drops: paths of `drop` that are in no source.
@@ -42,7 +44,6 @@ class Scope:
 
     Raises:
         SourceError: as `resolve_sources` and `check_moved`.
-
     """
 
     def __init__(
@@ -113,7 +114,7 @@ class Scope:
 
     @property
     def given_up(self) -> int:
-        """How many databases and unplugged disks this backup has given up so far."""
+        """How many databases and unplugged disks this backup has so far failed to read."""
         return len(self.problems.databases) + self._unplugged
 
     @contextlib.contextmanager
@@ -135,7 +136,10 @@ class Scope:
                     self._unplugged += 1
 
     def is_dropped(self, path: EntryPath) -> bool:
-        """Whether the owner has asked to stop carrying over this path."""
+        """Whether the last backup's files at this path should no longer be carried over.
+
+        That is so if the user has asked for it, or if another source now covers them.
+        """
         return path[0] in self._taken_over or any(
             tuple(map(comparable, path[: len(dropped)])) == dropped for dropped in self._dropped
         )

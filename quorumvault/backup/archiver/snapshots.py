@@ -1,10 +1,11 @@
-"""Replaces each database that is in use by a local copy, so that it need not rest for its upload.
+"""Copies each database that is in use to the local disk, so that it may change during its upload.
 
-An app may move rows between its databases, so all databases of a backup are from one moment. Those
-in use are copied as they were then, and every pass sees these copies. The others must be unchanged
-at the end of the last pass. If one is not, the backup takes a new moment, and copies that one too.
+An app may move rows between its databases, so all databases of a backup are saved as of one point
+in time, called the *moment*. Those in use are copied as they were then, and every pass sees these
+copies. The others must be unchanged at the end of the last pass. If one has changed, the backup
+chooses a new moment, and copies that database too.
 
-A database that has no copy from the moment may get one of its own when a pass reaches it. Without
+A database that has no copy from the moment may be copied separately when a pass reaches it. Without
 any copy, it is read in place like any other file, and `databases.py` checks the result.
 """
 
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.entries import EntryPath, File
 
 MOMENTS: Final = 4
-"""The most moments that one backup tries."""
+"""The most times that one backup tries to capture all databases as of one point in time."""
 SMALL_BYTES: Final = 512 << 10
 """Databases of up to this size share packs, so a change to one uploads the others again."""
 
@@ -54,9 +55,10 @@ class Snapshots:
         copies: for each copied database, the database and then its logs.
         tried: the databases that were copied, or could not be.
         wanted: those, and the ones that the next pass copies because reading them in place failed.
-        apart: the databases that the latest pass may not have as they were at the moment.
-        unproven: files that are included in case they are databases, but never called so.
-
+        apart: the databases that the latest pass may have saved as of a different time than the
+            others.
+        unproven: files that are treated as databases as a precaution. No message calls them
+            databases.
     """
 
     def __init__(self, spool: Spool, stop: threading.Event) -> None:
@@ -79,7 +81,7 @@ class Snapshots:
         self._too_busy: set[EntryPath] = set()
 
     def add(self, walk: Walk, found: Found) -> None:
-        """Note an entry of a walk, which may be a database."""
+        """Check whether a file that the walk has found is a database, and if so remember it."""
         path = found.path
         if not (found.size and may_be_database(found.size)) or found.database not in {None, path}:
             return
@@ -102,7 +104,10 @@ class Snapshots:
     # ------------------------------------------------------------ the moment
 
     def take_moment(self, walk: Walk, in_use: set[EntryPath]) -> None:
-        """Replace all copies by those of a new moment, and also copy the databases `in_use`."""
+        """Discard all copies, and copy the databases again as of a new point in time.
+
+        The databases in `in_use` are copied in addition to those that are already `wanted`.
+        """
         self._moments += 1
         self._members = set(self.databases)
         self._members_so_far |= self._members
@@ -122,9 +127,11 @@ class Snapshots:
             self.wanted |= wanted | self._copied_together | joint.too_busy
 
     def _small_and_busy(self, walk: Walk) -> set[EntryPath]:
-        """The small databases that have just changed, if uploading all again would be costly.
+        """Return the small databases that have changed recently, and so should be copied.
 
-        Between its commits, a database in the default journal mode shows no other sign of use.
+        The result is empty if all small databases together are cheap to upload again. A recent
+        change is the only sign of use that a database in the default journal mode shows between its
+        commits.
         """
         statuses = ((path, walk.status(path)) for path in self._members)
         small = {path: each for path, each in statuses if each and each.st_size <= SMALL_BYTES}
@@ -133,7 +140,10 @@ class Snapshots:
         return {path for path, each in small.items() if time.time() - each.st_ctime < BUSY_S}
 
     def check_moment(self, walk: Walk) -> None:
-        """Set `apart` after a pass. A database that could not be saved is reported elsewhere."""
+        """After a pass, find the databases that may not be saved as of the common point in time.
+
+        They are stored in `apart`. A database that could not be saved at all is reported elsewhere.
+        """
         problems, moment = walk.problems, self._moment
         certain, possible = self._lookalikes.changed(walk)
         # A file that may be a database joins the next moment. Deleted files cause only one new
@@ -156,7 +166,7 @@ class Snapshots:
 
     @property
     def needs_new_moment(self) -> bool:
-        """Whether another moment may bring the databases together."""
+        """Whether to copy the databases again, so that all are saved as of the same time."""
         return self._moments < MOMENTS and not self.apart <= self._too_busy | self._stalled
 
     # ------------------------------------------------------------ a pass
@@ -164,9 +174,10 @@ class Snapshots:
     def substitute(
         self, walk: Walk, unchanged: Callable[[Found], File | None]
     ) -> Iterator[tuple[Found, File | None]]:
-        """The walk with the copies in it, and the earlier entry of each unchanged file.
+        """Yield the files of the walk, with local copies in place of the copied databases.
 
-        A changed database that has a log is probably open, so it is copied at once.
+        Each file comes with its earlier entry if it is unchanged. A changed database that has a log
+        is probably open, so it is copied at once.
         """
         logs: list[Found] = []
         self.databases = set()
@@ -210,9 +221,12 @@ class Snapshots:
         return self.copies.get(path)
 
     def as_copied(self, found: Found) -> Found:
-        """The entry of a walk, or the copy that a pass reads in its place."""
+        """Return the local copy of this file if it is a copied database, or else `found` itself."""
         return self.copies[found.path][0] if found.path in self.copies else found
 
     def replaces(self, found: Found) -> bool:
-        """Whether this is the live log of a copied database, which it would corrupt."""
+        """Whether this file is the live log of a database that was copied.
+
+        Such a log must be left out, because it would corrupt the copy.
+        """
         return found.entry is None and found.copy is None and database_of(found.path) in self.copies

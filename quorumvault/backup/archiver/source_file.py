@@ -28,8 +28,8 @@ FRESH_NS: Final = 20_000_000
 could change again without a new timestamp, so reading it waits."""
 COARSE_TICK_NS: Final = 10_000_000
 COARSE_FRESH_NS: Final = 3_000_000_000
-"""FAT and some others have ticks of up to 2 s. A file there that is younger than this is read again
-by the next backup."""
+"""The timestamps of FAT and some other file systems advance in steps of up to 2 s. On those, a file
+that changed more recently than this is read again by the next backup."""
 MIN_HOLE_BYTES: Final = 32_768
 """Smaller holes are stored as zeros, which limits the number of parts."""
 MAX_ATTRIBUTE_BYTES: Final = 1_048_576
@@ -42,7 +42,7 @@ class ChangedError(Exception):
 
 
 def fingerprint(status: os.stat_result) -> tuple[int, ...]:
-    """A value that changes whenever the file or folder does."""
+    """Return the inode, size, mtime and ctime, which change whenever the file or folder does."""
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
@@ -62,7 +62,10 @@ def _link(status: os.stat_result) -> int:
 
 
 def settled_status(descriptor: int, stop: threading.Event) -> os.stat_result:
-    """The status, once the last change is older than a tick of the kernel's clock."""
+    """Return the file's status, after a short wait if the file has only just changed.
+
+    The wait lets the kernel's clock tick, so that any later change gives the file a new timestamp.
+    """
     status = os.fstat(descriptor)
     age = time.time_ns() - status.st_ctime_ns
     if 0 <= age < FRESH_NS:
@@ -73,7 +76,7 @@ def settled_status(descriptor: int, stop: threading.Event) -> os.stat_result:
 
 
 def describe_file(path: EntryPath, descriptor: int, status: os.stat_result) -> File:
-    """The entry of a file, without its parts."""
+    """Return the backup entry of an open file, with its metadata but no chunks yet."""
     if not stat.S_ISREG(status.st_mode):
         raise OSError(errno.EINVAL, "it is no longer a regular file")
     ctime_ns = status.st_ctime_ns
@@ -122,7 +125,7 @@ def read_attributes(descriptor: int) -> Attributes:
 
 
 def data_ranges(descriptor: int, start: int, length: int) -> list[tuple[int, int]]:
-    """Offset from `start` and length of everything in this range that is not a hole."""
+    """Return where this range of a sparse file has data, as (offset from `start`, length)."""
     if not _platform.FINDS_HOLES:
         data = os.pread(descriptor, length, start)
         return [] if data == bytes(length) else [(0, length)]

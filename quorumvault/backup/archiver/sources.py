@@ -54,13 +54,16 @@ def local_text(path: bytes) -> str:
 
 
 def exclude_remedy(*paths: str) -> Remedy:
-    """The remedy of excluding just these paths, which are given as `local_text` writes them."""
+    """Return the advice, for an error or a warning, to exclude exactly these paths.
+
+    The paths are given as `local_text` writes them.
+    """
     patterns = (glob.escape(path).replace("$", "[$]") for path in paths)  # not a variable
     return Remedy("exclude", "", {"patterns": tuple(patterns)})
 
 
 def drop_remedy(path: str) -> Remedy:
-    """The remedy of no longer carrying over this path."""
+    """Return the advice, for an error or a warning, to stop carrying over this path."""
     return Remedy("drop", " by dropping it from the backup", {"path": path})
 
 
@@ -118,7 +121,7 @@ def resolve_sources(
 
 
 def check_moved(source: Source, earlier: bytes, entries: Iterable[Entry]) -> None:
-    """Refuse a source with the name of an `earlier` one, unless it has most of that one's files."""
+    """Refuse a source that has the name of the `earlier` source, but lacks most of its files."""
     files = present = same = 0
     for entry in entries:
         if entry.path[0] == source.name and isinstance(entry, File):

@@ -33,12 +33,12 @@ _NONCE_BYTES: Final = 12
 
 
 class SpoolError(Exception):
-    """The disk does not take a copy; the message says why."""
+    """A temporary copy of a file cannot be written to the local disk; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
 class Spooled:
-    """The content of one file in the spool."""
+    """The encrypted copy of one file, inside the backup's temporary file (the spool)."""
 
     descriptor: int
     offset: int
@@ -70,7 +70,9 @@ class Spooled:
 
 
 class Spool:
-    """The spool of one backup, in `folder`; `storage` is the storage, if that is a folder.
+    """A temporary file in `folder` that holds one backup's encrypted local copies of files.
+
+    `storage` is the path of the backup's storage if that is a folder, and otherwise None.
 
     Attributes:
         upload_bytes: how much the backup may add to the storage.
@@ -97,7 +99,10 @@ class Spool:
         return self._size
 
     def room(self) -> int:
-        """The free bytes that neither the app nor the storage needs; raises SpoolError."""
+        """Return how many more bytes the copies may take on this disk; raises SpoolError.
+
+        Some of the free space is reserved for the app and for the backup's storage.
+        """
         with self._own_errors():
             return shutil.disk_usage(self._folder).free - self._reserved_bytes()
 
@@ -113,7 +118,7 @@ class Spool:
 
     @contextlib.contextmanager
     def all_or_nothing(self) -> Iterator[None]:
-        """Free the copies that the block has added, if it fails."""
+        """If the `with` block raises, discard the copies that were added in it."""
         size = self._size
         try:
             yield

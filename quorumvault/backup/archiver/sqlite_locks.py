@@ -27,11 +27,13 @@ PENDING_BYTE: Final = 0x4000_0000
 PENDING: Final = range(PENDING_BYTE, PENDING_BYTE + 1)
 """In the database. A commit that waits for readers has this lock, and new readers wait for it."""
 SHARED: Final = range(PENDING_BYTE + 2, PENDING_BYTE + 512)
-"""In the database. It stops commits, or in WAL mode only the deletion of the log."""
+"""SQLite's shared lock in the database file. Holding it blocks commits. In WAL mode, it blocks only
+the deletion of the log."""
 NO_CHECKPOINT: Final = range(123, 124)
 """In the `-shm` file: the first read mark, which a checkpoint needs to write to the database."""
 WAL_WRITER: Final = range(120, 121)
-"""In the `-shm` file. A backup only looks at this lock, because a writer may not wait for it."""
+"""The writer's lock in the `-shm` file. A backup tests this lock but never takes it, because a
+writer might fail instead of waiting for it."""
 CONNECTED: Final = range(128, 129)
 """In the `-shm` file: every connection has a read lock on it."""
 WAIT_S: Final = 10.0
@@ -56,7 +58,10 @@ def holder(descriptor: int) -> Literal["reader", "writer"] | None:
 def lock_on(
     descriptor: int, span: range, *, not_before: int = 0
 ) -> Literal["reader", "writer"] | None:
-    """Who else has a lock on these bytes; one that starts too early is not SQLite's."""
+    """Return the kind of lock that somebody else has on these bytes, if any.
+
+    A lock that starts before the offset `not_before` is ignored, because it is not SQLite's.
+    """
     if (lock := _other_lock(descriptor, span, not_before)) is None:
         return None
     return "writer" if lock["kind"] == fcntl.F_WRLCK else "reader"

@@ -1,9 +1,10 @@
 """Encrypts and uploads chunks in a few threads.
 
-Memory is limited by the buffers: a content buffer of 4 MiB for each thread and two more, and an
-object buffer for each thread. The reader of the files waits for a free buffer. Buffers are reused,
-because allocating memory takes longer than encrypting. The pieces of databases need no such buffer,
-and only those that the storage lacks wait in memory.
+Memory is limited by the buffers of 4 MiB: a few for contents, and one for the object of each
+transfer. The reader of the files waits for a free content buffer, which is released as soon as its
+chunk is encrypted. Buffers are reused, because allocating memory takes longer than encrypting.
+Pages and the small chunks of databases need no such buffer, and only those that the storage lacks
+wait in memory.
 """
 
 from __future__ import annotations
@@ -35,13 +36,16 @@ if TYPE_CHECKING:
 SPARE_BUFFERS: Final = 2
 """Buffers to read files into while every thread is busy."""
 WAITING_PIECE_BYTES: Final = 16 << 20
-"""A database with fewer changes than this is read without waiting for the link."""
+"""The most bytes of database pieces that may wait for their upload. A database with fewer changed
+bytes is read without waiting for the network."""
+WAITING_PAGES: Final = 64
+"""The most pages, including spare copies, that may wait for their upload while more are made."""
 QUICK_S: Final = 2.0
-"""One more piece may be uploaded at once after an upload that took less than this."""
+"""After an upload that took less than this, the limit on concurrent uploads rises by one."""
 
 
 class _Window:
-    """Limits the pieces that are uploaded at once to between `least` and `most`.
+    """Limits the number of concurrent uploads, and adapts that limit between `least` and `most`.
 
     On a very slow link, many uploads at once would all exceed their time limit.
     """
@@ -68,23 +72,26 @@ class _Window:
 
 
 class Uploads:
-    """Stores the chunks that `index` does not find; a context manager."""
+    """Encrypts and uploads the chunks that `index` has no usable copy of; a context manager."""
 
     def __init__(self, index: ChunkIndex, catalog: Catalog, *, stop: threading.Event) -> None:
-        threads, requests = catalog.threads, catalog.requests
+        threads, transfers, requests = catalog.threads, catalog.transfers, catalog.requests
         self._index = index
         self._storage = index.storage
         self._keys = index.keys
         self._stop = stop
         self._failure: BaseException | None = None
-        self._pool = self._small_pool = ThreadExecutor(threads, "upload")
-        if requests > threads:
+        self._pool = self._small_pool = ThreadExecutor(transfers, "upload")
+        if requests > transfers:
             self._small_pool = ThreadExecutor(requests, "upload-small")
-        self._window = _Window(threads, requests)
+        self._small_window = _Window(threads, requests)
+        self._large_window = _Window(threads, transfers)
+        self._pages: deque[Future[None]] = deque()
         self._pieces: deque[Future[Chunk]] = deque()
         self._contents: queue.SimpleQueue[bytearray] = queue.SimpleQueue()
         self._objects: queue.SimpleQueue[bytearray] = queue.SimpleQueue()
-        self._unallocated = threads + SPARE_BUFFERS
+        # Further transfers hold chunks that are ready, so they take the place of spare buffers.
+        self._unallocated = threads + max(0, SPARE_BUFFERS - (transfers - threads))
         self._readback = BackgroundReadback(index, run=self._run, fail=self._fail)
 
     def __enter__(self) -> Self:
@@ -116,22 +123,43 @@ class Uploads:
         """Take an unused buffer back."""
         self._contents.put(buffer)
 
-    def submit(self, buffer: bytearray, length: int, *, is_page: bool = False) -> Future[Chunk]:
-        """Store `length` bytes of the buffer, then release it. A page also gets its spare.
+    def submit(self, buffer: bytearray, length: int) -> Future[Chunk]:
+        """Queue the first `length` bytes of the buffer for upload as a chunk.
+
+        The buffer is released for reuse afterwards.
 
         Raises:
             BackupError: an earlier upload failed.
-
         """
         self.check()
-        return self._pool.submit(lambda: self._store(buffer, length, is_page=is_page))
+        return self._pool.submit(self._store, buffer, length)
+
+    def submit_page(self, page_id: bytes, content: bytes) -> Chunk:
+        """Queue the upload of a new page and its spare copy, and return the page's chunk.
+
+        It raises the BackupError of an earlier upload that failed.
+        """
+        self.check()
+        self.wait_for_pages(leaving=WAITING_PAGES)
+        page, _ = self._index.claim(page_id, len(content))
+        sealed = seal_chunk(self._keys, page_id, content)
+        for copy in (page, spare_page(page)):
+            self._index.add_upload(copy)
+            self._pages.append(self._pool_for(page.length).submit(self._store_page, copy, sealed))
+        return page
+
+    def wait_for_pages(self, *, leaving: int = 0) -> None:
+        """Wait until all pages and spares are stored, except for the last `leaving` ones."""
+        while len(self._pages) > leaving:
+            self._pages.popleft().result()
 
     def submit_piece(self, content: bytearray) -> Chunk | Future[Chunk]:
-        """The stored copy of a piece of a database, or else its upload, which may be cancelled.
+        """Queue the upload of a small chunk of a database, and return a cancellable future.
+
+        If the storage already has that content, the stored chunk is returned instead.
 
         Raises:
             BackupError: an earlier upload failed.
-
         """
         self.check()
         chunk_id = self._keys.chunk_id(content)
@@ -150,36 +178,54 @@ class Uploads:
         if self._failure is not None:
             raise self._failure
 
-    def store(self, content: Octets, *, is_page: bool = False) -> Chunk:
+    def store(self, content: Octets) -> Chunk:
         """Store a chunk in the calling thread."""
-        return self._put(self._keys.chunk_id(content), content, is_page=is_page)
+        return self._put(self._keys.chunk_id(content), content)
 
-    def _put(self, chunk_id: bytes, content: Octets, *, is_page: bool = False) -> Chunk:
+    def _put(
+        self, chunk_id: bytes, content: Octets, release: Callable[[], None] = lambda: None
+    ) -> Chunk:
+        """Store a chunk unless it is stored; `release` is called once `content` is encrypted."""
         check_stop(self._stop)
         chunk, is_new = self._index.claim(chunk_id, len(content))
         if is_new:
             with self._object_buffer(chunk) as into:
                 sealed = seal_chunk(self._keys, chunk.id, content, into=into)
-                for copy in (chunk, spare_page(chunk)) if is_page else (chunk,):
-                    self._index.add_upload(copy)
-                    self._storage.put(self._keys.chunk_name(copy.id, copy.copy), sealed)
-                    self._readback.add(copy)
+                release()
+                self._index.add_upload(chunk)
+                self._send(chunk, sealed)
         return chunk
 
-    def _store(self, buffer: bytearray, length: int, *, is_page: bool) -> Chunk:
-        try:
-            return self.store(memoryview(buffer)[:length], is_page=is_page)
-        except BaseException as error:
-            self._fail(error)
-            raise
-        finally:
-            self.release_buffer(buffer)
+    def _send(self, chunk: Chunk, sealed: Octets) -> None:
+        self._storage.put(self._keys.chunk_name(chunk.id, chunk.copy), sealed)
+        self._readback.add(chunk)
+
+    def _store(self, buffer: bytearray, length: int) -> Chunk:
+        with contextlib.ExitStack() as lent:
+            lent.callback(self.release_buffer, buffer)
+            with self._slot(self._large_window):
+                content = memoryview(buffer)[:length]
+                return self._put(self._keys.chunk_id(content), content, lent.close)
 
     def _store_piece(self, chunk_id: bytes, content: bytearray) -> Chunk:
-        with self._window.slot():
+        with self._slot(self._small_window):
+            return self._put(chunk_id, content)
+
+    def _store_page(self, copy: Chunk, sealed: Octets) -> None:
+        with self._slot(self._small_window):
+            check_stop(self._stop)
+            self._send(copy, sealed)
+
+    @contextlib.contextmanager
+    def _slot(self, window: _Window) -> Iterator[None]:
+        """Wait until another upload may run, and count it as running during the `with` block.
+
+        An error in that block ends all uploads.
+        """
+        with window.slot():
             self.check()
             try:
-                return self._put(chunk_id, content)
+                yield
             except BaseException as error:
                 self._fail(error)
                 raise
@@ -189,7 +235,10 @@ class Uploads:
 
     @contextlib.contextmanager
     def _object_buffer(self, chunk: Chunk) -> Iterator[bytearray | None]:
-        """A buffer for the object of a large chunk; at most one per thread is allocated."""
+        """Lend a buffer for the encrypted form of a large chunk; yield None for a small chunk.
+
+        At most one buffer per thread is allocated.
+        """
         if is_small(chunk.length):
             yield None
             return

@@ -53,15 +53,14 @@ _PARENT: Final = getattr(os, "O_PATH", os.O_RDONLY) | _platform.O_DIRECTORY
 
 
 class Found(Struct, gc=False):
-    """A file, folder or symlink.
+    """A file, folder or symlink that the walk of the sources has found.
 
     Attributes:
         path: in the backup; begins with the name of the source.
         size: the size of a regular file; otherwise 0.
         entry: None for a regular file, which has to be read first.
         database: if this is a database with a log, or that log: the path of the database.
-        copy: if the file is read from a local copy: its entry without parts, and its content.
-
+        copy: if the file is read from a local copy: its entry without chunks, and its content.
     """
 
     path: EntryPath
@@ -74,7 +73,7 @@ class Found(Struct, gc=False):
 
 @dataclass(slots=True)
 class _Level:
-    """A folder between the top of the backup and the current position."""
+    """A folder that the walk is inside, with the names in it that are still to be visited."""
 
     path: EntryPath
     device: int
@@ -151,7 +150,10 @@ class Walk:
                 self._levels.pop()
 
     def open(self, found: Found) -> int | None:
-        """Open a file until `OPEN_FILES.release`; None if it is gone, or is a problem."""
+        """Open a file that the walk has found, and return its descriptor.
+
+        Returns None if the file is gone or unreadable. Close it with `OPEN_FILES.release`.
+        """
         try:
             return OPEN_FILES.open(found.path[-1], self._parent(found.path), found.status)
         except OSError as error:
@@ -160,7 +162,11 @@ class Walk:
 
     @contextlib.contextmanager
     def opened(self, path: EntryPath, *, beside: EntryPath) -> Iterator[int | None]:
-        """Open a file in the folder of a walked one; None if there is none. Raises OSError."""
+        """Keep `path` open during the `with` block.
+
+        It must be in the same folder as `beside`, a file that the walk has found. The method yields
+        the descriptor, or None if there is no such regular file. It raises OSError.
+        """
         folder, descriptor = self._parent(beside), None
         try:
             status = os.lstat(path[-1], dir_fd=folder)
@@ -263,7 +269,10 @@ class Walk:
         return None
 
     def _why_left_out(self, path: EntryPath, status: os.stat_result) -> Kind | None:
-        """What belongs in no backup. A source is never left out, because the user has named it."""
+        """Return why this path belongs in no backup, or None if it should be backed up.
+
+        A source itself is never left out, because the user has named it.
+        """
         own = self._left_out.own_folder(path, status)
         if len(path) == 1:
             if own:
@@ -281,7 +290,7 @@ class Walk:
         return "socket" if stat.S_ISSOCK(status.st_mode) else own
 
     def _enter(self, level: _Level, path: EntryPath) -> Found | None:
-        """List a folder, and continue in it unless it is a profile."""
+        """List a folder, and descend into it unless it is a backup profile, which holds a key."""
         descriptor = self._parent((*path, b""))
         status = settled_status(descriptor, self._stop)
         disk = 0
@@ -311,7 +320,10 @@ class Walk:
         self._levels.append(_Level(folder, device, iter(names), databases))
 
     def _may_be_file(self, path: EntryPath) -> bool:
-        """As `is_file`, but true if the disk does not say: half a database is useless."""
+        """Like `is_file`, but also true if the disk reports an error.
+
+        A database is useless without its log, so a log that cannot be checked is assumed to exist.
+        """
         try:
             return stat.S_ISREG(os.lstat(path[-1], dir_fd=self._parent(path)).st_mode)
         except OSError as error:

@@ -1,4 +1,4 @@
-"""The small objects of a key's folder: manifests, removal lists, former keys, the note `moved`.
+"""Encodes *documents*: the manifests, removal lists and notes about keys in a key's folder.
 
     object = "QVB" ‖ u8 2 ‖ u8 kind ‖ stream of u32be length ‖ msgpack ‖ zeros up to the padded size
 
@@ -42,7 +42,7 @@ Text: TypeAlias = Annotated[str, Meta(max_length=128)]
 
 
 class KeptPath(Record, frozen=True):
-    """Entries at and below `path` could not be read, and date from an older backup."""
+    """A path that could not be read, so that its files were taken over from an older backup."""
 
     path: EntryPath
     generation: Count
@@ -53,7 +53,7 @@ class KeptPath(Record, frozen=True):
 
 
 class Seen(Record, frozen=True):
-    """The newest backup of another series, so that a provider can't hide it unnoticed."""
+    """Records another device's newest backup, so that a provider cannot hide it unnoticed."""
 
     series: Id
     device: Text
@@ -61,22 +61,21 @@ class Seen(Record, frozen=True):
 
 
 class Manifest(Record, frozen=True):
-    """One backup.
+    """Describes one backup: who made it and when, and where its list of files is.
 
     Attributes:
-        generation, backup_id: as in its name.
+        generation, backup_id: the backup's number and id, which are also in the manifest's name.
         created_s: when it was started (Unix time), by the clock of its device.
         tool: name and version of the program that wrote it.
         series: identifies the backups of one device.
         device: the name of that device.
-        registration: the vault's registration that locks the key; empty if there is none.
+        registration: the vault's registration that holds the key; empty if there is none.
         continues: the backup_id of the device's last backup in format 1; empty if there is none.
         finished: false for a checkpoint of a long backup, which lacks files.
         sources: the full paths of the top-level entries on the device.
         pages: the chunks that list the entries, in order.
         reserved: chunks that count as used although no page names them: the spares of the pages,
             and in a checkpoint the chunks of unfinished files.
-
     """
 
     KIND: ClassVar[int] = 2
@@ -105,12 +104,15 @@ class Manifest(Record, frozen=True):
 
     @property
     def has_spares(self) -> bool:
-        """Whether it and its pages were stored twice; release 0.2.0 stores them once."""
+        """Whether the manifest and its pages have spare copies. Release 0.2.0 stored none."""
         return self.finished and bool(self.pages and self.reserved)
 
 
 class RemovalList(Record, frozen=True):
-    """Chunks, each by id and copy, that no new backup may use; they are deleted days later."""
+    """A list of chunks that are marked for removal, each as (id, copy).
+
+    No new backup may use them, and they are deleted some days later.
+    """
 
     KIND: ClassVar[int] = 3
 
@@ -133,7 +135,10 @@ class FormerKey(Record, frozen=True):
 
 
 class Moved(Record, frozen=True):
-    """Says that `key_id` has replaced this folder's key, which must not be used if it leaked."""
+    """A note in a key's folder: the key `key_id` has replaced this folder's key.
+
+    If `leaked` is set, the replaced key must no longer be used.
+    """
 
     KIND: ClassVar[int] = 5
 
@@ -141,18 +146,32 @@ class Moved(Record, frozen=True):
     leaked: bool
 
 
-Document = TypeVar("Document", Manifest, RemovalList, FormerKey, Moved)
+class Registration(Record, frozen=True):
+    """A note in a key's folder: this registration in the vault holds the key `key_id`.
+
+    That is either this folder's key, or a newer key that can decrypt it.
+    """
+
+    KIND: ClassVar[int] = 6
+
+    registration: Annotated[bytes, Meta(min_length=32, max_length=32)]
+    key_id: Id
+
+
+Document = TypeVar("Document", Manifest, RemovalList, FormerKey, Moved, Registration)
 
 
 def seal_document(keys: Keys, name: str, document: Document) -> bytes:
-    """The object to store under `name`, which is relative to the storage's URL.
+    """Encrypt a manifest, removal list or note about a key, to be stored under `name`.
 
-    A stored manifest that does not open would stop the removal of chunks on all devices.
+    The name is relative to the storage's URL.
+
+    The document is checked first, because a stored manifest that does not open would stop the
+    removal of chunks on all devices.
 
     Raises:
         SourceRefused: it is too large for readers.
         ValueError: a reader would refuse one of its fields.
-
     """
     data = msgspec.msgpack.encode(document)
     decode(msgspec.msgpack.Decoder(type(document)), data)
@@ -169,17 +188,16 @@ def seal_document(keys: Keys, name: str, document: Document) -> bytes:
 
 
 def document_bytes(document: Document) -> int:
-    """The size of a document's object."""
+    """Return the stored size of a manifest, removal list or note about a key."""
     return PREAMBLE_BYTES + sealed_length(padded(4 + len(msgspec.msgpack.encode(document))))
 
 
 def open_document(keys: Keys, name: str, obj: bytes, kind: type[Document]) -> Document:
-    """Decrypt and decode an object.
+    """Decrypt and decode a stored manifest, removal list or note about a key.
 
     Raises:
         Damaged: it is not the object that was stored under this name, or breaks a rule.
         FutureVersion: a newer version of the format.
-
     """
     try:
         plain = bytearray(opened_length(len(obj) - PREAMBLE_BYTES))

@@ -39,7 +39,7 @@ _Value = TypeVar("_Value")
 
 
 class Record(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """Stored as a msgpack array of exactly its fields."""
+    """Base class of the structures that are stored as a msgpack array of exactly their fields."""
 
 
 class Chunk(Record, frozen=True, order=True):
@@ -61,23 +61,23 @@ class Chunk(Record, frozen=True, order=True):
 
 
 def check_copy(copy: bytes) -> None:
-    """Raise ValueError unless the value is a valid `Chunk.copy`."""
+    """Raise ValueError unless the value is a valid id for one stored copy of a chunk."""
     if len(copy) not in {0, COPY_BYTES}:
         raise ValueError(f"the copy of a chunk has 0 or {COPY_BYTES} bytes")
 
 
 Part: TypeAlias = tuple[Chunk | None, int, int]
-"""The next bytes of a file: chunk, offset in its content, length. Without a chunk it is a hole."""
+"""A consecutive range of a file, as (chunk, offset in the chunk, length). The chunk is None for a
+hole in a sparse file."""
 
 
 class _Common(Record, frozen=True):
-    """What all entries have.
+    """The fields that the entries of files, folders and symlinks have in common.
 
     Attributes:
         mode: the lower 12 bits of a Unix mode.
         owner: user id and group id; None if unknown.
         attributes: name and value of each extended attribute; Linux keeps ACLs in them.
-
     """
 
     path: EntryPath
@@ -88,11 +88,10 @@ class _Common(Record, frozen=True):
 
 
 class Folder(_Common, frozen=True, tag=3):
-    """A folder; its contents follow.
+    """A folder in a backup's list of files; the entries of its contents follow it.
 
     Attributes:
         disk: identifies the file system of a source or a mount point; 0 for other folders.
-
     """
 
     disk: Count
@@ -104,9 +103,10 @@ class File(_Common, frozen=True, tag=4):
     Attributes:
         ctime_ns, inode: tell the next backup whether the file has changed; 0 if unknown.
         link: identifies the file system if the file has several hard links; otherwise 0.
-        ends_pack: only padding follows it in its pack. Older releases do not always set it.
-        parts: its content, also if it is a hard link to an earlier file.
-
+        ends_pack: it is the last of the small files in its chunk. Older releases do not always set
+            it.
+        parts: the ranges of chunks that hold its content, even if it is a hard link to an earlier
+            file.
     """
 
     size: Count

@@ -11,11 +11,9 @@ import hmac
 from dataclasses import dataclass, field
 from typing import ClassVar, Final, TypeAlias
 
-from cryptography.hazmat.primitives.hashes import SHA512
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
 from quorumvault.storage.key_folders import KEY_FOLDER, KEY_FOLDER_PREFIX
 from quorumvault_engines.encoding import enc
+from quorumvault_engines.hkdf import derive_key
 
 Octets: TypeAlias = bytes | bytearray | memoryview
 
@@ -62,8 +60,7 @@ class Keys:
     Attributes:
         key_id: 16 bytes; public, it names the folder in the storage.
         chunk_key: 32 bytes; encrypts chunks.
-        manifest_key: 32 bytes; encrypts manifests and the other documents.
-
+        manifest_key: 32 bytes; encrypts manifests, removal lists and the notes about keys.
     """
 
     key_id: bytes
@@ -74,7 +71,7 @@ class Keys:
 
     @classmethod
     def of(cls, backup_key: bytes) -> Keys:
-        """Derive all of them from the 32-byte `backup_key` (HKDF-SHA-512, RFC 5869).
+        """Derive the keys and the key id from the 32-byte `backup_key` (HKDF-SHA-512, RFC 5869).
 
         Raises:
             ValueError: the key does not have 32 bytes.
@@ -101,13 +98,13 @@ class Keys:
         return KeyFolder(self.key_id.hex(), 1).name
 
     def chunk_id(self, content: Octets) -> bytes:
-        """32 bytes: HMAC-SHA-256 of the content, before padding."""
+        """Return a chunk's 32-byte id, the HMAC-SHA-256 of its content before padding."""
         return hmac.digest(self._name_key, content, "sha256")
 
     def boundary_hash(self, data: Octets) -> bytes:
-        """32 bytes: HMAC-SHA-256 that decides where packs and pages end; never stored.
+        """Return the 32-byte HMAC-SHA-256 that decides where packs and pages end.
 
-        It has a key of its own, so that it never equals a chunk_id.
+        It is never stored. It has a key of its own, so that it never equals a chunk_id.
         """
         return hmac.digest(self._boundary_key, data, "sha256")
 
@@ -146,7 +143,7 @@ def key_id_of(backup_key: Octets) -> bytes:
 
 
 def _derive(backup_key: Octets, label: str, length: int) -> bytes:
-    return HKDF(algorithm=SHA512(), length=length, salt=b"", info=enc(label)).derive(backup_key)
+    return derive_key("sha512", backup_key, salt=b"", info=enc(label), length=length)
 
 
 def _checked(value: bytes, length: int, name: str) -> bytes:

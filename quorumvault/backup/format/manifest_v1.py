@@ -46,7 +46,8 @@ SERIES_V1: Final = bytes(16)
 DEVICE_V1: Final = "format-1"
 MAX_FRAME_BYTES: Final = 65_536
 GATE: Final = MAGIC + bytes((2, 2))
-"""A placeholder for the newest manifest, which makes programs of format 1 ask for an update."""
+"""The content of an object that poses as the newest manifest. It makes clients that know only
+format 1 stop and ask for an update."""
 
 _PREAMBLE: Final = MAGIC + bytes((1, 2))
 _READ_BYTES: Final = 1_048_576
@@ -94,7 +95,7 @@ _decoder: Final[msgspec.msgpack.Decoder[_Frame]] = msgspec.msgpack.Decoder(_Fram
 
 
 def gate_name(keys: Keys) -> str:
-    """Where `GATE` is stored."""
+    """Return the name of the false newest manifest that stops clients of format 1."""
     return keys.manifest_name(2**62 - 1, b"\xff" * 16, 1)
 
 
@@ -193,7 +194,7 @@ class ReaderV1:
                     raise ValueError("the head is first, and nowhere else")
 
     def _collect_chunks(self, frames: Iterator[_Frame]) -> Iterator[_Frame]:
-        """Collect the chunk frames, and yield all others."""
+        """Remember the manifest's items that describe chunks, and yield all its other items."""
         for frame in frames:
             if isinstance(frame, _Chunk):
                 self._chunks.append(Chunk(frame.id, b"", frame.length))

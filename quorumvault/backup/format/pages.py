@@ -43,7 +43,7 @@ MIN_BODY_BYTES: Final = 45_056
 SPREAD_BYTES: Final = 6_144
 """Mean number of bytes after the minimum until a path ends the page."""
 FULL_BODY_BYTES: Final = PAGE_BYTES - 4_096
-"""A page ends here at the latest, so that an ordinary last entry still fits."""
+"""A page is ended once its body has this size, which leaves room for an ordinary last entry."""
 FRAME_PARTS: Final = 48
 """Parts in a frame; with their chunks they take 3 KiB."""
 
@@ -62,7 +62,7 @@ class _StoredFile(File, frozen=True, tag=4):
 
 
 class _MoreParts(Record, frozen=True, tag=5):
-    """Continues the file before it, which may be in an earlier page."""
+    """More chunk ranges of the preceding file, whose entry may be in an earlier page."""
 
     parts: Annotated[_Numbered, Meta(min_length=1)]
 
@@ -79,13 +79,16 @@ _CHUNKS_ONLY: Final = msgspec.msgpack.Decoder(_Body[Raw])
 
 
 def page_content(body: bytes) -> bytes:
-    """A new page with this body. A random salt gives it a new chunk_id on every call."""
+    """Add a random salt, a length and padding to encoded entries, which makes them a page.
+
+    The salt gives the page a new chunk_id on every call.
+    """
     content = os.urandom(_SALT_BYTES) + u32(len(body)) + body
     return content + _padding(len(content))
 
 
 def page_body(content: Octets) -> bytes:
-    """The body of a page."""
+    """Return the encoded entries of a page, without its salt, length and padding."""
     end = _HEAD_BYTES + int.from_bytes(content[_SALT_BYTES:_HEAD_BYTES], "big")
     if end > len(content) or bytes(content[end:]) != _padding(end):
         raise ValueError("the padding of a page is wrong")
@@ -101,8 +104,17 @@ def page_chunks(body: bytes) -> tuple[Chunk, ...]:
     return decode(_CHUNKS_ONLY, body).chunks
 
 
+def outer_paths(body: bytes) -> tuple[EntryPath, EntryPath] | None:
+    """The first and the last path of a page, unchecked; None if it only continues a file."""
+    paths = [each.path for each in decode(_WHOLE, body).frames if not isinstance(each, _MoreParts)]
+    return (paths[0], paths[-1]) if paths else None
+
+
 def placed_files(body: bytes) -> list[PlacedFile]:
-    """The files of a page that have a single part; faster than `read_pages`, but unchecked."""
+    """Return each file of a page that lies in a single chunk, with that chunk and its offset.
+
+    This is faster than `read_pages`, but does not check the entries.
+    """
     page = decode(_WHOLE, body)
     chunks: dict[int | None, Chunk] = dict(enumerate(page.chunks))
     return [
@@ -114,7 +126,10 @@ def placed_files(body: bytes) -> list[PlacedFile]:
 
 
 class Gap(NamedTuple):
-    """The paths between two entries, which a lost page listed; an empty path is an open end."""
+    """The range of paths that a lost page listed, between `after` and `before`.
+
+    An empty path means that the range is open at that end.
+    """
 
     after: EntryPath
     before: EntryPath
@@ -135,13 +150,19 @@ def read_pages(bodies: Iterable[bytes], totals: Totals) -> Iterator[Entry]:
 
 
 def read_intact_pages(bodies: Iterable[bytes | None], gaps: set[Gap]) -> Iterator[Entry]:
-    """Like `read_pages`, but None stands for a lost page, which is added to `gaps`."""
-    checker, in_gap = EntryChecker(), False
+    """Yield the entries of the intact pages, and add the lost ranges of paths to `gaps`.
+
+    In `bodies`, None stands for a lost page.
+    """
+    checker, in_gap, is_cut = EntryChecker(), False, False
     last: EntryPath = ()
     for intact, run in itertools.groupby(bodies, key=bool):
-        in_gap |= not intact
+        in_gap, is_cut = in_gap or not intact, False
         for entry in _entries(filter(None, run), after_gap=in_gap):
+            if is_cut:
+                raise ValueError("a file lacks parts")
             if isinstance(entry, File) and sum(part[2] for part in entry.parts) < entry.size:
+                is_cut = True
                 continue  # its other parts are in the lost page
             if in_gap:
                 gaps.add(Gap(last, entry.path))
@@ -152,6 +173,8 @@ def read_intact_pages(bodies: Iterable[bytes | None], gaps: set[Gap]) -> Iterato
                 checker.check(each)
                 yield each
             last, in_gap = entry.path, False
+    if is_cut:  # no lost page follows that could have had its other parts
+        raise ValueError("a file lacks parts")
     if in_gap:
         gaps.add(Gap(last, ()))
 

@@ -1,4 +1,4 @@
-"""The backup key on this device: its lock, its changes, and what a device keeps of it.
+"""Manages the backup key on this device: how it is protected, changed and stored.
 
 Each operation is a sequence of steps, and each step is durable before the next (ADR 14).
 

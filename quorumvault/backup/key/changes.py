@@ -1,8 +1,8 @@
-"""Changes to a backup key that can be interrupted, and how each is continued.
+"""Describes the changes to a backup key that can be interrupted, such as a new password.
 
 A profile names at most one unfinished change; `manager` and `steps` carry it out. The functions
-here need neither the disk nor the vault: they say who is needed to continue, and what to tell the
-user.
+here need neither the disk nor the vault: they say whether finishing a change needs the vault or the
+user's input, and what to tell the user about it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ FINISH_SWITCH: Final = Remedy(
 
 
 class Enable(Struct, frozen=True, forbid_unknown_fields=True, tag="enabling"):
-    """Backups are being turned on with the key in slot `next`.
+    """An unfinished change: backups are being turned on with the key store's `next` key.
 
     Attributes:
         key_id: the id of that key, in hexadecimal.
@@ -31,7 +31,6 @@ class Enable(Struct, frozen=True, forbid_unknown_fields=True, tag="enabling"):
         before: the vault's active registration before this change, in hexadecimal.
         registered: the registration that holds the new key; then only this device is left to
             update.
-
     """
 
     key_id: str
@@ -41,30 +40,35 @@ class Enable(Struct, frozen=True, forbid_unknown_fields=True, tag="enabling"):
 
 
 class ChangePassword(Struct, frozen=True, forbid_unknown_fields=True, tag="changing"):
-    """The current key is being registered under a new password."""
+    """An unfinished change: the current key is being registered under a new password."""
 
     before: str | None = None
 
 
 class SwitchToDigits(Struct, frozen=True, forbid_unknown_fields=True, tag="to-digits"):
-    """The digits were shown; once they are confirmed, the vault's record is deleted."""
+    """An unfinished change: the password is being replaced by the key's 64 digits.
+
+    The digits were shown. Once the user has typed them back, the vault's record is deleted.
+    """
 
     confirmed: bool = False
 
 
 class NewKey(Struct, frozen=True, forbid_unknown_fields=True, tag="new-key"):
-    """A new key is in slot `next`; the current one is valid until `next` has a lock and a backup.
+    """An unfinished change: the key is being replaced by the key store's `next` key.
+
+    The current key stays valid until the new one has a backup, and a password or digits protect it.
 
     Attributes:
         key_id: the id of the new key.
-        how: the same lock as the current key has.
+        how: whether a password or digits protect it. This is the same as for the current key,
+            unless the user switches to digits meanwhile.
         confirmed: the new digits were typed back.
         generation: the number of the first backup under the new key; 0 if there is none.
         created_s: when that backup was made.
         asking: the vault was or will be asked to register it.
-        before: as in `Enable`.
-        registered: as in `Enable`.
-
+        before: the vault's active registration before this change, in hexadecimal.
+        registered: the registration that holds the new key, once the vault has accepted it.
     """
 
     key_id: str
@@ -78,7 +82,7 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True, tag="new-key"):
 
 
 class Disable(Struct, frozen=True, forbid_unknown_fields=True, tag="disabling"):
-    """Backups are being turned off, but still work until the key is deleted.
+    """An unfinished change: backups are being turned off, but work until the key is deleted.
 
     Attributes:
         delete_copies: whether `folders` are deleted from the storage.
@@ -87,8 +91,7 @@ class Disable(Struct, frozen=True, forbid_unknown_fields=True, tag="disabling"):
         registration: the registration id of that record, if known.
         former: the change that was unfinished before.
         keeps_record: the user has not asked to delete that record. Each repeated call sets it anew.
-        cleared: only this device is left to erase.
-
+        cleared: the only remaining step is to erase the key and the profile on this device.
     """
 
     delete_copies: bool
@@ -119,7 +122,7 @@ def folders_of(key_id: str) -> tuple[str, str]:
 
 
 def needs_vault(change: Change) -> bool:
-    """Whether the vault may be needed to continue."""
+    """Whether continuing this unfinished change may need the vault."""
     match change:
         case Enable():
             return change.how == "password" and change.registered is None
@@ -141,7 +144,7 @@ def may_be_in_vault(change: Change | None) -> bool:
 
 
 def needs_user(change: Change) -> bool:
-    """Whether only the user can continue: by typing digits or a password, or a decision."""
+    """Whether the change can continue only with the user's digits, password or decision."""
     match change:
         case Enable():
             return change.how == "digits"
@@ -155,14 +158,17 @@ def needs_user(change: Change) -> bool:
 
 
 def leaves_password(change: Change | None) -> bool:
-    """Whether digits lock the key, but the vault has not confirmed that the password is deleted."""
+    """Whether digits now protect the key, but the old password may still work.
+
+    That is the case until the vault confirms that it has deleted its record.
+    """
     if isinstance(change, Disable):
         change = change.former
     return isinstance(change, SwitchToDigits) and change.confirmed
 
 
 def is_replacing_key(change: Change | None) -> bool:
-    """Whether slot `current` may already hold the next key; only local steps are left."""
+    """Whether only local steps are left, so that the new key may already be stored as current."""
     return (
         isinstance(change, Enable | NewKey) and not needs_user(change) and not needs_vault(change)
     )
@@ -176,7 +182,7 @@ def new_key_in_vault(change: Change | None) -> NewKey | None:
 
 
 def describe(change: Change | None) -> str | None:
-    """What was interrupted and what happens next, for the user; None if nothing was."""
+    """Tell the user which change was interrupted and what happens next; None if none was."""
     match change:
         case None:
             return None
@@ -211,7 +217,8 @@ def describe(change: Change | None) -> str | None:
                 Remedy("finish-or-abandon", "Make a new key again to finish it, or give it up"),
             )
         case Disable():
-            return (
+            return Message(
                 "turning backups off was interrupted; they go on until you turn them off again, or"
-                " decide to keep them"
+                " decide to keep them",
+                Remedy("finish-disable"),
             )

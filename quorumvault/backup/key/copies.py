@@ -13,6 +13,7 @@ from quorumvault.backup.key.abandonment import AbandonmentFacts, may_abandon
 from quorumvault.backup.key.changes import folder_of, folders_of
 from quorumvault.backup.key.former_keys import follow
 from quorumvault.backup.key.profile_storage import ask_briefly
+from quorumvault.backup.key.registration_note import locked_key_id, store_note
 from quorumvault.backup.key.replaced_keys import read_moved
 from quorumvault.backup.missing import missing_backups
 from quorumvault.backup.removal import delete_key_folder
@@ -23,24 +24,34 @@ from quorumvault.storage.messages import Message, Remedy
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from quorumvault.backup.format.documents import Manifest
     from quorumvault.backup.key.changes import NewKey
     from quorumvault.backup.key.device_profile import DeviceProfile, Profile
     from quorumvault.backup.key.key_store import KeyStore
+    from quorumvault.backup.key.lock_state import Owner
     from quorumvault.backup.key.profile_storage import ProfileStorage
 
 UNKNOWN_DEVICE: Final = "(a device whose backups this one can't open)"
+_OR_SWITCH: Final = Message(
+    ". If the vault is gone for good, ", Remedy("switch-to-digits", "switch to the 64 digits")
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Owners:
-    """The names of this device's manifests, oldest first, and of the other devices with backups."""
+    """Says whose backups are in a storage.
+
+    Attributes:
+        own: the names of this device's manifests, oldest first.
+        others: the names of the other devices that have backups.
+    """
 
     own: tuple[str, ...]
     others: tuple[str, ...]
 
 
 class Copies:
-    """The backups in the storage of one profile; the methods may raise StorageError."""
+    """Inspects and deletes the backups in a profile's storage; methods may raise StorageError."""
 
     def __init__(self, device: DeviceProfile, store: KeyStore, storage: ProfileStorage) -> None:
         self._device = device
@@ -58,30 +69,49 @@ class Copies:
 
     def has_backup(self, keys: Keys) -> bool:
         """Whether there is a complete backup under this key, not counting its former keys."""
-        backups = self.catalog(keys).backups
-        return any(each.keys == keys and each.manifest.finished for each in backups)
+        return self.newest_complete(keys) is not None
 
-    def names_registration(self, profile: Profile, registration: bytes, *, or_former: bool) -> bool:
-        """Whether a backup under the current key records this vault registration as its key's lock.
+    def newest_complete(self, keys: Keys) -> Manifest | None:
+        """The newest complete backup under this key, not counting its former keys."""
+        manifests = (each.manifest for each in self.catalog(keys).backups if each.keys == keys)
+        return next((each for each in manifests if each.finished), None)
 
-        With `or_former`, backups under former keys count too. If the key or the storage is not
-        available, the result is False.
+    def owner_of(self, profile: Profile, registration: bytes, *, or_former: bool) -> Owner:
+        """Return whose key a registration holds, according to the notes and backups in the storage.
+
+        With `or_former`, a former key counts as ours too. If the key or the storage is not
+        available, the result is "unknown".
         """
         keys = self.current_keys(profile)
         with contextlib.suppress(BackupError):
             if keys is not None and profile.storage is not None:
-                return any(
+                if key_id := locked_key_id(self._storage.open(), keys, registration):
+                    return "ours" if key_id == keys.key_id else "successor"
+                if any(
                     (or_former or each.keys == keys) and each.manifest.registration == registration
                     for each in self.catalog(keys).backups
-                )
-        return False
+                ):
+                    return "ours"
+        return "unknown"
+
+    def note_registration(self, profile: Profile, keys: Keys, registration: str) -> None:
+        """Write a note to the storage that tells other devices that `registration` holds `keys`.
+
+        Nothing is written if the storage does not answer. Without the note, the other devices
+        report their key as at risk, which errs on the safe side.
+        """
+        former, named = follow(profile.former, keys), bytes.fromhex(registration)
+        url, options = self._storage.location(profile)
+        ask_briefly(url, options, lambda storage: store_note(storage, keys, former, named))
 
     def is_replaced(self, profile: Profile) -> bool:
         """Whether a newer key has replaced this one. If the storage fails, the profile decides."""
-        if profile.moved is None and (keys := self.current_keys(profile)):
-            url, options = self._storage.location(profile)
-            return ask_briefly(url, options, lambda storage: read_moved(storage, keys)) is not None
-        return profile.moved is not None
+        if profile.moved is not None:
+            return True
+        if (keys := self.current_keys(profile)) is None:
+            return False
+        url, options = self._storage.location(profile)
+        return ask_briefly(url, options, lambda storage: read_moved(storage, keys)) is not None
 
     def current_keys(self, profile: Profile) -> Keys | None:
         """Return the profile's current keys, or None if the key store does not have them."""
@@ -130,13 +160,8 @@ class Copies:
 
     # ------------------------------------------------------------ keys that nobody needs
 
-    def abandon(self, profile: Profile, change: NewKey, *, vault_changed: bool) -> None:
-        """Delete the backups of an unfinished key change, unless its new key may be in use.
-
-        Raises:
-            DeviceStateError: the new key may be in use; nothing was removed.
-
-        """
+    def can_abandon(self, profile: Profile, change: NewKey, *, vault_changed: bool) -> bool:
+        """Whether the backups of an unfinished key change may be deleted."""
         folders = folders_of(change.key_id)
         old = self.current_keys(profile)
         moved = None if old is None else read_moved(self._storage.open(), old)
@@ -147,15 +172,25 @@ class Copies:
             old_key_opens_backup=lambda: old is not None and bool(self.catalog(old).backups),
             new_key_has_foreign_backups=lambda: self._has_foreign(change.key_id),
         )
-        if not may_abandon(facts):
+        return may_abandon(facts)
+
+    def abandon(self, profile: Profile, change: NewKey, *, vault_changed: bool) -> None:
+        """Delete the backups of an unfinished key change, unless its new key may be in use.
+
+        Raises:
+            DeviceStateError: the new key may be in use; nothing was removed.
+
+        """
+        if not self.can_abandon(profile, change, vault_changed=vault_changed):
             message = Message(
                 "the new key may be in use already, or the old key opens no backup in the storage;"
                 " nothing was removed. ",
                 Remedy("finish-or-recover", "Finish the new key, or recover the key"),
                 " with the newest password or digits",
+                _OR_SWITCH if profile.mode == "password" else "",
             )
             raise DeviceStateError(message)
-        for folder in folders:
+        for folder in folders_of(change.key_id):
             delete_key_folder(self._storage.open(), folder)
 
     def discard(self, folders: Sequence[str]) -> int:

@@ -1,9 +1,9 @@
 """The profile: what a device remembers of its backups, a small file that is replaced atomically.
 
-It contains how the key is locked, the last backup, and the unfinished change of the key, which
-`steps` finishes after a kill. The key is in the key store; without it, the former keys and the
-password's verifier in here tell nothing (I11). The storage's URL may contain credentials, so the
-file has mode 0600, like all others here.
+It records whether a password or digits protect the key, the last backup, and the unfinished change
+of the key, which `steps` finishes after a kill. The key is in the key store; without it, the former
+keys and the password's keyed hash in here tell nothing (I11). The storage's URL may contain
+credentials, so the file has mode 0600, like all others here.
 
 The folder contains `profile.json`, `series.json`, `cache/`, `vault.json` (the SDK's state file),
 `failed-call.json`, `lock` and, with `FileKeyStore`, `key.current` and `key.next`. Names that begin
@@ -48,7 +48,7 @@ class Profile(Struct, frozen=True, forbid_unknown_fields=True):
     """The contents of the profile; the defaults are those of a device without one.
 
     Attributes:
-        mode: how the key is locked; off if there is no key.
+        mode: "password" or "digits"; "off" if there is no key.
         key_id: the public id of the key in the key store, in hexadecimal.
         registration: the vault's registration that holds the key, in hexadecimal.
         storage, storage_options: where the backups are.
@@ -56,14 +56,13 @@ class Profile(Struct, frozen=True, forbid_unknown_fields=True):
         last_created_s: when this device wrote its last backup (Unix time).
         change: the unfinished change of the key.
         old_folders: folders of keys that were given up, not deleted from the storage yet.
-        vault_answer: what the vault last said of the key, if a password locks it. During a switch
-            to the digits, None means that the outcome of the password's deletion is unknown.
+        vault_answer: what the vault last said of the key, if a password protects it. During a
+            switch to the digits, None means that the outcome of the password's deletion is unknown.
         former: the keys that were replaced.
         retiring: the last key change is not yet recorded in the storage.
         moved: set if the storage has reported that another key replaced this one.
         spare_key_id: the id of the key whose digits were shown as a fallback for its password.
-        verifier: checks the password that was last set or used here.
-
+        verifier: a keyed hash that checks the password that was last set or used here.
     """
 
     format: int = FORMAT
@@ -97,7 +96,7 @@ class DeviceProfile:
         self._profile = folder / "profile.json"
 
     def forget_unused_vault(self) -> None:
-        """Remove the state of a vault that was only looked at, so that another may be chosen."""
+        """Remove the SDK's state file if the vault was only queried, to allow another vault."""
         file = SavedState(self.vault_file)
         with contextlib.suppress(StateFileError, OSError):  # the SDK reports what matters
             if self.vault_file.exists() and self.load().mode != "password":

@@ -96,7 +96,9 @@ def compare(typed: str, right: bytes) -> MistypedDigits | None:
 
 
 def locate(text: str, matches: Callable[[bytes], bool]) -> bytes | MistypedDigits:
-    """The key if `matches` accepts it; otherwise its typing errors, if a similar key matches.
+    """Return the typed key if `matches` accepts it, or else an error that locates the typos.
+
+    The typos are found by searching for a similar key that `matches` accepts.
 
     Groups in another order, or one that was typed twice, are put right. Beyond that it tries keys
     with: one or two wrong digits; two neighbours swapped; one or two missing; one or two extra; one
@@ -135,7 +137,7 @@ def groups_to_retype(typed: str, mistake: MistypedDigits) -> Sequence[int]:
 
 
 def retype(typed: str, groups: Mapping[int, str]) -> str:
-    """The typed digits with the groups of `groups_to_retype` replaced by what was typed now."""
+    """Return the typed digits with some groups replaced; `groups` has the new text by number."""
     digits, first, last = normalize(typed), min(groups), max(groups)
     after = (GROUPS - last) * GROUP
     old = split_groups(digits[(first - 1) * GROUP : len(digits) - after])
@@ -156,14 +158,13 @@ def is_complete(text: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Token:
-    """Letters and digits without a separator in between.
+    """A run of typed letters and digits with no separator in it.
 
     Attributes:
         digits: in lower case, with a question mark for each invalid character.
         is_word: it has only letters, and some of them are not digits, as in "Key"; or it is in a
             line that has such a word and no decimal digit.
         is_label: a colon follows.
-
     """
 
     digits: str
@@ -188,7 +189,7 @@ def _is_key(digits: str) -> bool:
 
 
 def _readings(text: str) -> list[str]:
-    """The possible readings of the text, the most likely first."""
+    """Return the strings of digits that the typed text may stand for, the most likely first."""
     tokens = _tokens(text)
     plain = sorted(_plain_readings(tokens), key=_distance)
     cells = [token.digits for token in tokens if not token.is_word]
@@ -245,7 +246,10 @@ def _tokens_of_line(line: str) -> list[_Token]:
 
 
 def _digit(character: str) -> str:
-    """The digit; decimal ones of other scripts are converted, as some keyboards produce them."""
+    """Convert a typed character to a hexadecimal digit, or to "?" if it stands for none.
+
+    Decimal digits of other scripts are converted too, because some keyboards produce them.
+    """
     value = unicodedata.decimal(character, None)
     digit = character.lower() if value is None else str(value)
     digit = _LOOKALIKES.get(digit, digit)
@@ -330,7 +334,7 @@ def _align(typed: str, right: str) -> list[_Error]:
 
 
 def _compare_groups(typed: list[str], right: list[str]) -> MistypedDigits | None:
-    """The error if whole groups are in the wrong order, or one is missing or too many."""
+    """Return an error if groups of four digits are out of order, or one is missing or extra."""
     if sorted(typed) == sorted(right):
         wrong = [at for at, group in enumerate(typed) if group != right[at]]
         named = ", ".join(str(at + 1) for at in wrong[:-1])

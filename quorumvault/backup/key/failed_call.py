@@ -1,9 +1,10 @@
-"""Remembers a call that failed with its registration under way, to recognise the app's repeats.
+"""Remembers a call that failed during its registration, to recognise when the app repeats it.
 
-Each registration has guesses of its own. If every repeat made one, a node that lets the calls fail
-could go on guessing (I6). A killed call needs no note, because the user must then type again.
+Each registration allows new guesses. If every repetition made a new registration, a malicious node
+could make the calls fail and keep guessing (I6). A killed call needs no such note, because the user
+must then type the password again.
 
-The note is a file of its own, because earlier versions refuse unknown fields in the profile.
+The note is a separate file, because earlier versions refuse unknown fields in the profile.
 """
 
 from __future__ import annotations
@@ -26,14 +27,13 @@ MAX_NOTE_BYTES: Final = 4096
 
 
 class FailedCall(msgspec.Struct, frozen=True):
-    """What the call has tried to register.
+    """Describes the key and password that a failed call tried to register in the vault.
 
     Attributes:
-        change: the tag of its change in the profile.
+        change: the kind of key change, by the name under which the profile stores it.
         key_id: the id of the key, in hexadecimal.
         verifier: recognises the password, and names the registration.
         at_s: when the call or its last repeat was made (Unix time).
-
     """
 
     change: str
@@ -43,13 +43,16 @@ class FailedCall(msgspec.Struct, frozen=True):
 
 
 class FailedCallFile:
-    """The note in a profile's folder. Errors of the disk never hide the outcome of the call."""
+    """The file `failed-call.json` in a profile, which remembers a failed registration.
+
+    Errors of the disk are ignored, so that they never hide the outcome of the app's call.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / "failed-call.json"
 
     def load(self) -> FailedCall | None:
-        """The call, unless it has lapsed."""
+        """Return the saved call, or None if there is none or it is too old."""
         with contextlib.suppress(OSError, ValueError):
             if text := _files.read_file(self._path, MAX_NOTE_BYTES):
                 call = msgspec.json.decode(text, type=FailedCall)
@@ -63,7 +66,7 @@ class FailedCallFile:
             _files.replace_file(self._path, msgspec.json.encode(dated))
 
     def remove(self) -> None:
-        """Let the next call count as a new one."""
+        """Delete the file, so that the next call does not count as a repetition."""
         with contextlib.suppress(OSError):
             if self._path.exists():
                 durable_file.remove_file(self._path)

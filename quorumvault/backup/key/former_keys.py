@@ -1,7 +1,8 @@
 """The keys that the current one has replaced, as the profile keeps them.
 
-Each is sealed under its successor, so the profile alone opens nothing. Only links reachable from
-the current key are used, so a link can safely be saved before its new key takes effect.
+Each is sealed under its successor, so the profile alone opens nothing. Such a sealed key is called
+a *link*. Only links reachable from the current key are used, so a link can safely be saved before
+its new key takes effect.
 """
 
 from __future__ import annotations
@@ -20,20 +21,26 @@ if TYPE_CHECKING:
 
 
 class Link(Struct, frozen=True, forbid_unknown_fields=True):
-    """The object `<folder of a key>/former/<key_id>`; it is never uploaded for a leaked key."""
+    """A former key, encrypted with the key that replaced it.
+
+    It is stored as `<folder of the newer key>/former/<key_id>`, unless the former key has leaked.
+    """
 
     name: str
     sealed: bytes
     leaked: bool = False
 
     def is_under(self, folder: str) -> bool:
-        """Whether the key of this folder opens it."""
+        """Whether this link is stored in `folder`, and so is encrypted with that folder's key."""
         return self.name.startswith(f"{folder}/")
 
 
 @dataclass(frozen=True, slots=True)
 class Former:
-    """A decrypted link. `leaked` is also set if a leaked later key can decrypt it."""
+    """A key that has since been replaced, in decrypted form.
+
+    `leaked` is set if this key has leaked, or if a later key that can decrypt it has.
+    """
 
     name: str
     document: FormerKey
@@ -49,7 +56,10 @@ def make_link(key: bytes, successor: Keys, *, leaked: bool) -> Link:
 
 
 def follow(links: Sequence[Link], keys: Keys) -> list[Former]:
-    """The keys that `keys` has replaced, the latest first; raises DeviceStateError."""
+    """Decrypt the chain of keys that `keys` has replaced, and return them, the latest first.
+
+    It raises DeviceStateError.
+    """
     found: dict[Keys, Former] = {}
     waiting = [(keys, False)]
     for successor, exposed in waiting:  # the loop appends to this list

@@ -12,9 +12,10 @@ from quorumvault.backup.key.changes import folders_of, is_replacing_key
 from quorumvault.backup.key.former_keys import follow
 
 if TYPE_CHECKING:
+    from quorumvault.backup.format.documents import Moved
     from quorumvault.backup.key.copies import Copies
     from quorumvault.backup.key.device_profile import DeviceProfile, Profile
-    from quorumvault.backup.key.former_keys import Former
+    from quorumvault.backup.key.former_keys import Former, Link
     from quorumvault.backup.key.manager import KeyManager
     from quorumvault.backup.key.profile_storage import ProfileStorage
     from quorumvault.storage.client import Erased, Storage
@@ -48,7 +49,10 @@ class KeyHistory:
         return profile, keys
 
     def open_for_writing(self, profile: Profile, *newer: Keys) -> Storage:
-        """Open the storage, and check that it has a folder of this device's keys or of `newer`."""
+        """Open the storage, and check that it holds this device's earlier backups, if it made any.
+
+        The storage must have a folder for the current key, a former key, or a key in `newer`.
+        """
         storage = self.storage.open()
         if self.storage.known_generation(profile):
             others = (*newer, *(each.keys for each in self.former(profile)))
@@ -57,22 +61,40 @@ class KeyHistory:
         return storage
 
     def learn_links(self, keys: Keys) -> Profile:
-        """Read the links from `keys` to its former keys from the storage, and save them locally."""
-        profile = self.device.load()
-        links = replaced_keys.read_links(self.storage.open(), keys, profile.former)
-        if links != profile.former:
-            self.manager.update(former=links)
-        return self.device.load()
+        """Copy the former keys that are stored encrypted under `keys` into the profile."""
+        known = self.device.load().former
+        return self._save_links(replaced_keys.read_links(self.storage.open(), keys, known))
 
     def learn_moved(self, keys: Keys) -> Profile:
         """Read from the storage whether `keys` was replaced, and save the answer in the profile.
 
         The answer is never taken back: another storage or disk may lack the note.
         """
-        profile = self.device.load()
-        note = replaced_keys.read_moved(self.storage.open(), keys)
+        return self._save_moved(replaced_keys.read_moved(self.storage.open(), keys))
+
+    def learn_moved_and_links(self, keys: Keys) -> Profile:
+        """Read from the storage whether `keys` was replaced, and which keys it has replaced.
+
+        Both are requested at once, and saved in the profile.
+
+        If the key was replaced because it leaked, its former keys are not saved.
+        """
+        storage, known = self.storage.open(), self.device.load().former
+        note, links = storage.both(
+            lambda: replaced_keys.read_moved(storage, keys),
+            lambda: replaced_keys.read_links(storage, keys, known),
+        )
+        profile = self._save_moved(note)
+        return profile if profile.moved == "leaked" else self._save_links(links)
+
+    def _save_links(self, links: tuple[Link, ...]) -> Profile:
+        if links != self.device.load().former:
+            self.manager.update(former=links)
+        return self.device.load()
+
+    def _save_moved(self, note: Moved | None) -> Profile:
         moved = note and ("leaked" if note.leaked else "replaced")
-        if moved and profile.moved not in {moved, "leaked"}:
+        if moved and self.device.load().moved not in {moved, "leaked"}:
             self.manager.update(moved=moved)
         return self.device.load()
 

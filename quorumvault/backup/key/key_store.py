@@ -24,7 +24,9 @@ Slot: TypeAlias = Literal["current", "next"]
 
 
 class KeyStore(Protocol):
-    """Implement this to keep the key in your own store. It has two slots of 32 secret bytes.
+    """Implement this to keep the key in your own store, which has two slots of 32 secret bytes.
+
+    The slot "current" holds the key in use, and "next" a new key that is not in use yet.
 
     `save` and `erase` must be atomic, and durable when they return. They are never called
     concurrently. The slots must belong to this profile alone, and must not be copied to another
@@ -54,7 +56,7 @@ class FileKeyStore:
         self._folder = _arguments.path(folder, "folder")
 
     def load(self, slot: Slot) -> bytes | None:
-        """See `KeyStore`."""
+        """Return the key in the slot's file, or None if there is no such file."""
         path = self._path(slot)
         try:
             key = _files.read_file(path, KEY_BYTES)
@@ -68,7 +70,7 @@ class FileKeyStore:
         return key
 
     def save(self, slot: Slot, key: bytes) -> None:
-        """See `KeyStore`."""
+        """Replace the slot's file with one that holds this key."""
         path = self._path(slot)
         try:
             _files.replace_file(path, _checked(key))
@@ -76,7 +78,7 @@ class FileKeyStore:
             raise DeviceStateError(f"cannot write the key file {path}: {error.strerror}") from error
 
     def erase(self, slot: Slot) -> None:
-        """See `KeyStore`."""
+        """Delete the slot's file, if it exists."""
         path = self._path(slot)
         try:
             durable_file.remove_file(path)

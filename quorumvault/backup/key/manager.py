@@ -1,4 +1,4 @@
-"""Makes the backup key, locks it by a password or by its digits, replaces it, and deletes it.
+"""Creates the backup key, protects it with a password or digits, replaces it, and deletes it.
 
 `KeyManager` starts each change that a user asks for; `steps` finishes it, also after a kill.
 """
@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import os
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -36,25 +35,26 @@ from quorumvault.backup.key.changes import (
     needs_vault,
 )
 from quorumvault.backup.key.digits import check_digits
-from quorumvault.backup.key.former_keys import make_link
+from quorumvault.backup.key.former_keys import follow, make_link
 from quorumvault.backup.key.key_store import KEY_BYTES
 from quorumvault.backup.key.lock_state import (
     OTHER_REGISTRATION,
-    LastAnswer,
+    Reply,
     ask_vault,
     describe_lock,
     held_now,
 )
-from quorumvault.backup.key.replaced_keys import REPLACED
+from quorumvault.backup.key.replaced_keys import REPLACED, START_AGAIN
 from quorumvault.backup.key.steps import KeySteps, folders_to_delete
 from quorumvault.errors import Tampered
 from quorumvault.storage.messages import Message, Remedy
 
 if TYPE_CHECKING:
     from quorumvault import RecordStatus
+    from quorumvault.backup.format.documents import Manifest
     from quorumvault.backup.key.changes import Change, Mode
     from quorumvault.backup.key.device_profile import Profile
-    from quorumvault.backup.key.lock_state import KeyLock
+    from quorumvault.backup.key.lock_state import KeyLock, Owner
 
 WARNING: Final[dict[Mode, str]] = {
     "off": "Backups are off: files that are only on this device are lost with it.",
@@ -69,6 +69,12 @@ WARNING: Final[dict[Mode, str]] = {
     ),
 }
 """The warning for the user, by mode."""
+
+_IF_VAULT_IS_GONE: Final = Message(
+    ". If the vault is gone for good, turn backups off and keep the copies",
+    Remedy("keep-copies"),
+    ". Then recover the key with the digits",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,12 +98,15 @@ class Secured:
 
 
 class KeyManager(KeySteps):
-    """The key of one profile; the caller must lock the profile during every call."""
+    """Starts the changes to one profile's backup key that the user asks for.
+
+    The caller must lock the profile during every call.
+    """
 
     def enable_password(
         self, password: bytes, *, replace_record: bool, **settings: object
     ) -> Secured:
-        """Make a key and lock it by a password."""
+        """Make a key and protect it with a password."""
         if secured := self._repeat(Enable, password):
             return secured
         pending = self._device.load().change
@@ -119,22 +128,27 @@ class KeyManager(KeySteps):
         doubts = self.register(profile, change, password)
         return Secured("password", WARNING["password"], doubts)
 
-    def make_digits(self, **settings: object) -> bytes:
+    def make_digits(self, *, leaked: bool, **settings: object) -> bytes:
         """Make a key and return it, to be shown as digits; the current key stays valid."""
         profile = self.finish_pending()
         if profile.mode == "password":
             raise AlreadyEnabled("backups are on, locked by password: switch to digits instead")
         change = profile.change
         self._check_no_deletion_waits(profile)
-        if isinstance(change, Enable | NewKey) and self._has_next(change):
-            return self.next_key(change)  # the user may have written these digits down already
-        profile = self._forget_lost_key(profile)
-        if profile.mode == "off":
-            self._check_no_unknown_key(profile)
-            profile = self._save(profile, **settings)
-            change = Enable(self._make_next(), "digits")
-        else:
-            change = NewKey(self._make_next(), "digits")
+        # An unfinished key is returned again, because the user may have written its digits down.
+        if profile.mode != "off":
+            is_repeat = isinstance(change, NewKey) and self._has_next(change)
+            has_key = self._copies.current_keys(profile) is not None
+            key = self.next_key(self._begin_new_key(profile, leaked=leaked))
+            if is_repeat and self._was_made_for_leak(key) is None and has_key:
+                self.link(Keys.of(key), leaked=False)  # a leak may have happened since it was made
+            return key
+        if isinstance(change, Enable) and self._has_next(change):
+            return self.next_key(change)
+        profile = self._forget_next_key(profile)
+        self._check_no_unknown_key(profile)
+        profile = self._save(profile, **settings)
+        change = Enable(self._make_next(), "digits")
         self._save(profile, change=change)
         return self.next_key(change)
 
@@ -149,8 +163,12 @@ class KeyManager(KeySteps):
         self._complete(profile, None)
         return Secured("digits", WARNING["digits"])
 
-    def change_password(self, password: bytes, *, replace_record: bool = False) -> Secured:
-        """Lock the current key by a new password, whatever locks it now."""
+    def change_password(
+        self, password: bytes, *, replace_record: bool = False, new_account: bool = False
+    ) -> Secured:
+        """Protect the current key with a new password, whether it now has a password or digits."""
+        if new_account:
+            self._vault.leave_other_account()
         if secured := self._repeat(ChangePassword, password):
             return secured
         profile = self.finish_pending()
@@ -161,21 +179,32 @@ class KeyManager(KeySteps):
         return Secured("password", WARNING["password"], doubts)
 
     def switch_to_digits(self) -> bytes:
-        """The current key, to be shown as digits."""
+        """Begin the switch from a password to digits, and return the key to show as digits."""
         profile = self._finish_unless_switching()
         if profile.mode == "digits" and not leaves_password(profile.change):
             raise AlreadyEnabled("the key is locked by digits already")
-        self._check_no_other_change(profile)
-        key = self._valid_key(profile)
+        if not self._may_finish_with_digits(profile):
+            self._check_no_other_change(profile)
+        key = self._key_for_digits(profile)
         self._save(profile, change=profile.change or SwitchToDigits())
         return key
 
     def confirm_digits(self, typed: str) -> Secured:
-        """Delete the vault's record, if the user has typed back the digits of the current key."""
+        """Delete the vault's record, if the user has typed back the digits that were shown."""
         profile = self._finish_unless_switching()
-        if not isinstance(profile.change, SwitchToDigits):
+        if not (
+            isinstance(profile.change, SwitchToDigits) or self._may_finish_with_digits(profile)
+        ):
             raise NotEnabled("the digits were not shown: switch to digits first")
-        check_digits(typed, self._valid_key(profile))
+        check_digits(typed, self._key_for_digits(profile))
+        if isinstance(profile.change, NewKey):
+            self._vault.disown_others(None)  # the former key's password must not count as ours
+            change = replace(profile.change, how="digits", confirmed=True, asking=False)
+            if not change.generation and (made := self._backup_of_new_key(profile, change)):
+                # The call that made this backup was killed before it could record it.
+                change = replace(change, generation=made.generation, created_s=made.created_s)
+            self._complete(self._save(profile, change=change), None)
+            profile = self._device.load()
         profile = self._save(
             profile,
             mode="digits",
@@ -188,14 +217,17 @@ class KeyManager(KeySteps):
         return Secured("digits", WARNING["digits"], others=record == "others")
 
     def spare_key(self) -> bytes:
-        """The current key, to be shown as spare digits; the profile records that it was shown."""
+        """Return the current key, whose digits the user keeps in case the password is lost.
+
+        The profile records that the digits were shown.
+        """
         profile = self.finish_pending(strict=False)
         key = self._valid_key(profile)
         self.update(spare_key_id=profile.key_id)
         return key
 
     def check_password(self, secret: bytes) -> bool:
-        """Test a password against the profile's verifier; this call needs no lock."""
+        """Test a password against its hash in the profile, which need not be locked."""
         profile = self._device.load()
         key, verifier = self.key(profile), profile.verifier
         if profile.mode != "password":
@@ -214,20 +246,67 @@ class KeyManager(KeySteps):
         how = " tests it at the vault, where a wrong one costs a guess; after that it can be tested"
         raise NoVerifier(Message(f"{why}. ", remedy, f"{how} here"))
 
-    def begin_new_key(self, profile: Profile) -> NewKey:
-        """Make a new key, or return the unfinished change of an earlier call."""
-        change = profile.change
+    def check_new_key(self, profile: Profile, *, leaked: bool, replace_record: bool) -> str | None:
+        """Check that a new key may replace the vault's registration, and return the latter's id."""
+        text = "repeat this and confirm the replacement"
+        way_out = Remedy("replace-with-new-key", text, {"leaked": leaked})
+        return self.active_registration(profile, replace_record=replace_record, way_out=way_out)
+
+    def check_can_begin(self, profile: Profile) -> None:
+        """Refuse a new key if backups are off, or a deletion is unfinished."""
         self._check_no_deletion_waits(profile)
-        if isinstance(change, NewKey) and self._has_next(change):
-            return change
-        profile = self._forget_lost_key(profile)
         if profile.mode == "off":
             raise NotEnabled("backups are off on this device: enable them first")
-        if profile.mode == "digits":
+
+    def begin_new_key(self, profile: Profile, *, leaked: bool) -> NewKey:
+        """Begin or continue the replacement of the key, and return that unfinished change.
+
+        If digits protect the key, `make_digits` must already have begun the change.
+        """
+        change = profile.change
+        if profile.mode == "password":
+            return self._begin_new_key(profile, leaked=leaked)
+        if not isinstance(change, NewKey) or not self._has_next(change):
+            self._forget_next_key(profile)
             raise NotEnabled("make the new digits first, and show them")
-        change = NewKey(self._make_next(), "password")
-        self._save(profile, change=change)
+        for_leak = self._was_made_for_leak(self.next_key(change))
+        if leaked and not for_leak and (for_leak is False or change.confirmed):
+            message = Message(
+                "these digits were made before the leak was reported, so they may have leaked"
+                " too. ",
+                Remedy("make-new-digits", "Make new digits for the leak"),
+            )
+            raise AlreadyEnabled(message)
         return change
+
+    def _begin_new_key(self, profile: Profile, *, leaked: bool) -> NewKey:
+        """Make a new key, or return the unfinished change of an earlier call.
+
+        A leaked copy of the profile contains the unfinished key too. So with `leaked`, an
+        unfinished key is reused only if it was itself made because of a leak. Any other unfinished
+        key counts as leaked, and the backups under it will be erased.
+        """
+        change, exposed = profile.change, []
+        if isinstance(change, NewKey) and self._has_next(change):
+            unfinished = self.next_key(change)
+            if not leaked or self._was_made_for_leak(unfinished):
+                return change
+            exposed.append(unfinished)
+        if leaked:
+            exposed.insert(0, self.key(profile))
+        profile = self._forget_next_key(profile)
+        change = NewKey(self._make_next(), "password" if profile.mode == "password" else "digits")
+        links = (make_link(each, Keys.of(self.next_key(change)), leaked=True) for each in exposed)
+        self._save(profile, change=change, former=(*profile.former, *links))
+        return change
+
+    def _was_made_for_leak(self, key: bytes) -> bool | None:
+        """Whether this new key was made because the current key leaked.
+
+        Returns None if the current key is not yet saved encrypted under the new one.
+        """
+        former = follow(self._device.load().former, Keys.of(key))
+        return former[0].leaked if former else None
 
     def link(self, successor: Keys, *, leaked: bool) -> None:
         """Seal the current key under the one that is about to replace it; raises KeyUnknown."""
@@ -243,22 +322,31 @@ class KeyManager(KeySteps):
         self._save(profile, former=(*others, link))
 
     def update_new_key(self, change: NewKey, **changes: object) -> None:
-        """Save progress of the new key."""
+        """Update fields of the unfinished change of key, and save it in the profile."""
         profile, change = self._device.load(), replace(change, **changes)
         disable = profile.change if isinstance(profile.change, Disable) else None
         self._save(profile, change=replace(disable, former=change) if disable else change)
 
     def lock_new_key(
-        self, password: bytes | None, generation: int, created_s: int
+        self,
+        password: bytes | None,
+        generation: int,
+        created_s: int,
+        *,
+        leaked: bool,
+        replace_record: bool,
     ) -> tuple[str, ...]:
-        """Lock the new key, which has a complete backup now; then it replaces the current one."""
+        """Protect the new key, which now has a complete backup, and make it the current key.
+
+        Returns the reasons why its registration is not confirmed, if there are any.
+        """
         profile = self._device.load()
         if not isinstance(profile.change, NewKey):
             raise DeviceStateError("the profile does not name the new key; call again")
         change = replace(profile.change, generation=generation, created_s=created_s)
         profile = self._save(profile, change=change)
         if password is not None:
-            before = self.active_registration(profile, replace_record=False)
+            before = self.check_new_key(profile, leaked=leaked, replace_record=replace_record)
             return self.register(profile, replace(change, asking=True, before=before), password)
         self._complete(profile, None)
         return ()
@@ -302,7 +390,7 @@ class KeyManager(KeySteps):
         """Undo an interrupted switch to digits, unless the vault no longer has the key."""
         status = self._vault.confirmed_status(required=False)
         if status.state == "active" and self._is_ours(profile, status):
-            return self._save(profile, mode="password", vault_answer=None, change=None)
+            return self._save(profile, mode="password", vault_answer=held_now(), change=None)
         return self._save(profile, registration=None, vault_answer=None, change=None)
 
     def _keep_backups(self, profile: Profile, change: Disable) -> Profile:
@@ -325,7 +413,11 @@ class KeyManager(KeySteps):
         return Disable(delete_copies, folders, in_vault, profile.registration, change, keeps_record)
 
     def begin_disable(self, change: Disable) -> Disable:
-        """Save the change; if a needed vault is unreachable, fail before any backup is deleted."""
+        """Record in the profile that backups are being turned off, and return that change.
+
+        If both the backups and the vault's record are to be deleted, the vault is asked now. So an
+        unreachable vault makes the call fail before any backup is deleted.
+        """
         profile = self._save(self._device.load(), change=change)
         if change.vault and change.delete_copies and not change.keeps_record:
             status = self._vault.confirmed_status(required=False)
@@ -367,46 +459,101 @@ class KeyManager(KeySteps):
     # ------------------------------------------------------------ the vault's record
 
     def lock_state(self, profile: Profile, *, ask: bool) -> KeyLock | None:
-        """Whether the vault has the key under its password; None if no password locks the key.
+        """Return whether the vault still has the key; None if no password protects the key.
 
         With `ask` the vault is asked, for a few seconds at most; otherwise its last answer is used.
         The profile need not be locked.
         """
         if profile.mode != "password":
             return None
-        is_ours = partial(self._is_ours, profile)
-        answer = ask_vault(self._vault, is_ours, profile.registration) if ask else None
-        return describe_lock(answer, profile.vault_answer)
+        reply = self._ask(profile)[0] if ask else None
+        return describe_lock(reply, profile.vault_answer, asked=ask)
 
     def check_lock(self) -> KeyLock | None:
-        """Ask the vault as `lock_state` does, and save its answer and its registration id."""
+        """Ask the vault whether it still has the key, and save its answer in the profile.
+
+        Returns None if no password protects the key.
+        """
         profile = self._device.load()
         if profile.mode != "password":
             return None
+        reply, registration = self._ask(profile)
+        if isinstance(reply, Reply):
+            with contextlib.suppress(DeviceStateError):  # the next backup asks again
+                self._save(profile, vault_answer=reply.to_save(), registration=registration)
+        return describe_lock(reply, profile.vault_answer, asked=True)
+
+    def _ask(self, profile: Profile) -> tuple[Reply | str | None, str | None]:
+        """Ask the vault whether it still has our key.
+
+        Returns its reply, and the id of the newest registration that is known to hold the key. The
+        reply is an error message if the request failed, and None if there is no vault.
+        """
         registration = profile.registration
 
-        def is_ours(status: RecordStatus) -> bool:
+        def owner_of(status: RecordStatus) -> Owner:
             nonlocal registration
-            ours = self._is_ours(profile, status)
-            if ours and not status.mine and status.registration_id is not None:
+            owner = self._owner_of(profile, status)
+            if owner == "ours" and not status.mine and status.registration_id is not None:
                 registration = status.registration_id.hex()
-            return ours
+            return owner
 
-        answer = ask_vault(self._vault, is_ours, profile.registration)
-        if isinstance(answer, LastAnswer):
-            with contextlib.suppress(DeviceStateError):  # the next backup asks again
-                self._save(profile, vault_answer=answer, registration=registration)
-        return describe_lock(answer, profile.vault_answer)
+        reply = ask_vault(self._vault, owner_of, profile.registration)
+        return reply, registration
 
     # ------------------------------------------------------------ helpers
 
     def _finish_unless_switching(self) -> Profile:
-        """A repeated switch to digits must succeed even if nothing is left to delete."""
+        """Finish any interrupted change except a switch to digits, and return the profile.
+
+        A repeated switch to digits must succeed even if nothing is left to delete. An interrupted
+        registration is allowed to stay unfinished, because the vault may be gone for good. The
+        switch deals with it when it deletes the record.
+        """
         profile = self._device.load()
-        return profile if isinstance(profile.change, SwitchToDigits) else self.finish_pending()
+        if isinstance(profile.change, SwitchToDigits):
+            return profile
+        return self.finish_pending(strict=not _waits_for_vault(profile))
+
+    def _may_finish_with_digits(self, profile: Profile) -> bool:
+        """Whether the user may switch to digits although a change is unfinished.
+
+        That is allowed only if the change can be neither finished nor given up without the vault.
+        It is not allowed for a new key that can be given up, because the password for the current
+        key would still work after the switch.
+        """
+        change, last = profile.change, profile.vault_answer
+        if profile.mode != "password" or not isinstance(change, NewKey) or needs_vault(change):
+            return _waits_for_vault(profile)
+        changed = last is not None and last.answer in OTHER_REGISTRATION
+        return (
+            self._backup_of_new_key(profile, change) is not None
+            and not self._copies.can_abandon(profile, change, vault_changed=changed)
+            and not isinstance(self._ask(profile)[0], Reply)
+        )
+
+    def _backup_of_new_key(self, profile: Profile, change: NewKey) -> Manifest | None:
+        """The new key's newest complete backup, if that key was made to replace the current one.
+
+        An unfinished key from before a recovery cannot decrypt the recovered key, and may have
+        leaked.
+        """
+        keys = self._copies.held_keys().get(change.key_id)
+        former = follow(profile.former, keys) if keys else []
+        if keys and any(each.keys.key_id.hex() == profile.key_id for each in former):
+            return self._copies.newest_complete(keys)
+        return None
+
+    def _key_for_digits(self, profile: Profile) -> bytes:
+        """Return the key whose digits to show: the unfinished new key if any, else the current one.
+
+        Such a new key already has a complete backup, and the current key may have leaked.
+        """
+        key = self._valid_key(profile)
+        return self.next_key(profile.change) if isinstance(profile.change, NewKey) else key
 
     def _repeat(self, kind: type[Change], password: bytes) -> Secured | None:
-        """The result of the failed call that this one repeats; None if it repeats none."""
+        """If this call repeats a failed one, finish that call's registration; else return None."""
         doubts = self.finish_repeat(kind, password)
         if doubts is None:
             return None
@@ -421,7 +568,7 @@ class KeyManager(KeySteps):
         return key
 
     def _make_next(self) -> str:
-        """Save a new key in slot `next`; returns its id."""
+        """Generate a key, save it in the key store's slot `next`, and return its id."""
         key = os.urandom(KEY_BYTES)
         self._store.save("next", key)
         return Keys.of(key).key_id.hex()
@@ -430,8 +577,8 @@ class KeyManager(KeySteps):
         key = self._store.load("next")
         return key is not None and Keys.of(key).key_id.hex() == change.key_id
 
-    def _forget_lost_key(self, profile: Profile) -> Profile:
-        """Drop an unfinished change whose key is no longer in the key store."""
+    def _forget_next_key(self, profile: Profile) -> Profile:
+        """Drop an unfinished change whose key is lost, or must not be used."""
         change = profile.change
         if not isinstance(change, Enable | NewKey):
             return profile
@@ -450,15 +597,31 @@ class KeyManager(KeySteps):
 
     @staticmethod
     def _check_no_deletion_waits(profile: Profile) -> None:
-        """The profile holds one change, so a new key would make it forget the vault's record."""
-        if isinstance(profile.change, Disable) or leaves_password(profile.change):
+        """Refuse a new key while the deletion of the vault's record is unfinished.
+
+        The profile holds only one unfinished change, so a new key would make it forget the
+        deletion.
+        """
+        if isinstance(profile.change, Disable):
             raise _unfinished(profile)
+        if leaves_password(profile.change):
+            raise _unfinished(profile, _IF_VAULT_IS_GONE)
 
     @staticmethod
     def _check_no_other_change(profile: Profile) -> None:
+        if isinstance(profile.change, NewKey):
+            raise _unfinished(profile, Message(". If neither is possible, ", START_AGAIN))
         if not isinstance(profile.change, SwitchToDigits | None):
             raise _unfinished(profile)
 
 
-def _unfinished(profile: Profile) -> AlreadyEnabled:
-    return AlreadyEnabled(Message(describe(profile.change) or "", "; finish or abandon that first"))
+def _waits_for_vault(profile: Profile) -> bool:
+    """Whether a password protects the key, and the outcome of a new registration is unknown."""
+    change = profile.change
+    is_registering = isinstance(change, ChangePassword | NewKey) and needs_vault(change)
+    return is_registering and profile.mode == "password"
+
+
+def _unfinished(profile: Profile, advice: str = "") -> AlreadyEnabled:
+    what = describe(profile.change) or ""
+    return AlreadyEnabled(Message(what, "; finish or abandon that first", advice))

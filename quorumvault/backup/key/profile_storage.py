@@ -11,7 +11,7 @@ from quorumvault.backup.errors import BackupError
 from quorumvault.backup.key.lock_state import ASK_TIMEOUT_S
 from quorumvault.storage.calls import RetryPolicy
 from quorumvault.storage.client import Storage
-from quorumvault.storage.traffic import Traffic
+from quorumvault.storage.time_limits import run_within
 from quorumvault.storage.urls import absolute_url, parse_url, same_storage
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ def ask_briefly(
 
     try:
         if parse_url(url or "", options).protocol == "folder":  # a mounted share may never answer
-            return Traffic().watch(ask, ASK_TIMEOUT_S)
+            return run_within(ASK_TIMEOUT_S, ask)
         return ask()
     except (BackupError, TimeoutError):
         return None
@@ -76,7 +76,7 @@ class ProfileStorage:
         return self._url or profile.storage, options
 
     def settings(self) -> dict[str, object]:
-        """The fields that the profile needs for this storage."""
+        """Return the storage's URL and options, if the app gave them, as fields of the profile."""
         settings = {"storage": self._url, "storage_options": self._options}
         return {name: value for name, value in settings.items() if value is not None}
 

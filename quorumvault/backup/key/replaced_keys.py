@@ -17,7 +17,7 @@ from quorumvault.backup.errors import Damaged, FutureVersion, NotThere
 from quorumvault.backup.format.documents import FormerKey, Moved
 from quorumvault.backup.format.manifest_v1 import GATE, gate_name
 from quorumvault.backup.key.former_keys import follow, make_link
-from quorumvault.backup.stored import read_document, spare_name, write_document
+from quorumvault.backup.stored import read_document, read_rare_document, spare_name, write_document
 from quorumvault.storage.client import Erased
 from quorumvault.storage.errors import ObjectRefused
 from quorumvault.storage.messages import Message, Remedy
@@ -32,13 +32,29 @@ if TYPE_CHECKING:
 TAKE_NEW_KEY: Final = Message(
     Remedy("recover-new-key", "Recover the key"), " with the new password or digits"
 )
-REPLACED: Final = Message("another device has made a new key already. ", TAKE_NEW_KEY)
+IF_STOLEN: Final = Message(
+    "If a stranger has made that key",
+    Remedy("replace-leaked-key", ", make another new key and report the leak"),
+)
+START_AGAIN: Final = Message(
+    "keep this profile for the old backups, and ",
+    Remedy("new-profile", "turn backups on in a new one"),
+)
+"""The advice of last resort for the user, which needs neither the vault nor a key."""
+REPLACED: Final = Message(
+    "another device has made a new key already. ",
+    TAKE_NEW_KEY,
+    "; that device can show the digits. ",
+    IF_STOLEN,
+    ". If the new key is lost for good, ",
+    START_AGAIN,
+)
 
 
 def read_moved(storage: Storage, keys: Keys) -> Moved | None:
     """Read the note that says that `keys` was replaced; None if it is missing or damaged."""
     try:
-        return read_document(storage, keys, _moved_name(keys), Moved)
+        return read_rare_document(storage, keys, _moved_name(keys), Moved)
     except (NotThere, Damaged):
         return None
 
@@ -46,10 +62,11 @@ def read_moved(storage: Storage, keys: Keys) -> Moved | None:
 def read_links(storage: Storage, keys: Keys, known: Sequence[Link]) -> tuple[Link, ...]:
     """Return the `known` links, plus the stored links of `keys` and of all its former keys.
 
+    A link is a former key, encrypted with the key that replaced it.
+
     Raises:
         ObjectRefused: a link under a leaked key is refused. It would be erased with that key's
             folder, and the backups that it opens would stay.
-
     """
     links = {link.name: link for link in known}
     waiting = [keys]
@@ -87,7 +104,7 @@ def store_links(storage: Storage, former: Sequence[Former]) -> None:
 def retire(storage: Storage, former: Sequence[Former]) -> Erased:
     """Store a `moved` note under each former key, and erase the backups under leaked keys.
 
-    Call this only when a password or digits lock the current key, and that key has a complete
+    Call this only when a password or digits protect the current key, and that key has a complete
     backup in this storage. Otherwise the user could be left without a backup that they can restore.
     """
     folders = {folder.name for folder in list_folders(storage)} if former else set()

@@ -25,7 +25,7 @@ def split_groups(digits: str) -> list[str]:
 
 
 def other_groups(typed: str) -> Iterator[str]:
-    """Keys that have all these groups: in another order, or without one that was typed twice."""
+    """Yield the keys made by reordering the typed groups of four, or dropping an extra one."""
     groups = split_groups(typed)
     if len(typed) == DIGITS + GROUP:
         yield from ("".join((*groups[:at], *groups[at + 1 :])) for at in range(len(groups)))

@@ -9,14 +9,15 @@ The order of the steps makes a kill harmless at any moment (ADR 14):
 
 `finish_pending` continues or undoes an unfinished change. It lets the SDK repeat an interrupted
 registration with the same bytes, and asks the vault for its status, which costs no guess. It never
-has a password, so it never guesses one or starts a registration (I6). It deletes nothing in the
-vault, because the change may be years old, and the password in use on another device.
+has a password, so it never guesses one or starts a registration (I6). It deletes no active key in
+the vault, because the change may be years old, and the password in use on another device. It only
+makes a deletion final that the user has asked for, if the vault has no active key.
 """
 
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from msgspec.structs import replace
 
@@ -51,13 +52,19 @@ if TYPE_CHECKING:
     from quorumvault.backup.key.device_profile import DeviceProfile
     from quorumvault.backup.key.key_store import KeyStore, Slot
     from quorumvault.backup.key.lazy_vault import LazyVault
+    from quorumvault.backup.key.lock_state import Owner
 
 RecordOutcome: TypeAlias = Literal["deleted", "none", "others", "kept"]
 """The vault's record was deleted, did not exist, holds another device's key, or was left alone."""
 
+REPLACE_KEY: Final = Remedy("replace-vault-key", "change the password and confirm the replacement")
+
 
 class KeySteps:
-    """The steps that `KeyManager` builds on. The caller locks the profile during every call."""
+    """Carries out the durable steps of a change to the key, and finishes interrupted changes.
+
+    The caller locks the profile during every call.
+    """
 
     def __init__(
         self, device: DeviceProfile, store: KeyStore, vault: LazyVault, copies: Copies
@@ -92,11 +99,11 @@ class KeySteps:
         return self._load("current", profile.key_id)
 
     def next_key(self, change: Enable | NewKey) -> bytes:
-        """The key in slot `next`; raises KeyUnknown if the key store has lost it."""
+        """Return the new key of an unfinished change; raises KeyUnknown if it is lost."""
         return self._load("next", change.key_id)
 
     def stored_keys(self) -> Keys | None:
-        """The keys of slot `current`, even if the profile does not know them."""
+        """Derive the keys from the key store's current key, even if the profile lacks its id."""
         try:
             key = self._store.load("current")
         except DeviceStateError:  # it contains no valid key
@@ -131,11 +138,14 @@ class KeySteps:
             self._store.erase("next")  # a call was killed before it saved its change
             return profile
         if isinstance(change, Disable) and profile.mode == "off":
-            if change.cleared or change.keeps_record or not change.vault or self._is_vault_empty():
+            is_done = change.cleared or change.keeps_record or not change.vault
+            if is_done or self._finish_deletion(change.registration):
                 self.erase_device()  # this loses nothing, so the user need not confirm it
             return self._device.load()
         if change == SwitchToDigits(confirmed=True) and (
-            self._is_vault_empty() if strict else self._has_deletion_succeeded(profile)
+            self._finish_deletion(profile.registration)
+            if strict
+            else self._has_deletion_succeeded(profile)
         ):
             return self._save(profile, registration=None, vault_answer=None, change=None)
         if needs_user(change):
@@ -161,10 +171,22 @@ class KeySteps:
             )
         return False
 
-    def _has_deletion_succeeded(self, profile: Profile) -> bool:
-        """Ask on behalf of a backup, but only while the deletion's outcome is unknown.
+    def _finish_deletion(self, registration: str | None) -> bool:
+        """If the vault has no active key, erase any deleted key that could still be brought back.
 
-        Nobody may read a warning then, so one data center's word that it succeeded is not enough.
+        Returns whether nothing is left in the vault.
+        """
+        with contextlib.suppress(Exception):  # the app's functions open the vault and make tokens
+            if self._is_vault_empty():
+                self._erase_hidden(registration)
+                return True
+        return False
+
+    def _has_deletion_succeeded(self, profile: Profile) -> bool:
+        """Check during a backup whether an interrupted deletion in the vault has succeeded.
+
+        The vault is asked only while the outcome is unknown. A backup may run unattended, so that
+        nobody would read a warning. Therefore two data centers must confirm the deletion.
         """
         vault = self._vault
         with contextlib.suppress(Exception):  # the app's functions open the vault and make tokens
@@ -173,6 +195,7 @@ class KeySteps:
             if vault.open().status(timeout_s=ASK_TIMEOUT_S).registration_id is None:
                 confirmed = vault.try_confirming(required=True, timeout_s=ASK_TIMEOUT_S)
                 if confirmed and confirmed.registration_id is None:
+                    self._erase_hidden(profile.registration)
                     return True
             self.update(vault_answer=held_now())
         return False
@@ -189,7 +212,7 @@ class KeySteps:
                     self._complete(profile, registration)
 
     def _resume_registration(self, before: str | None) -> str | None:
-        """The id of the interrupted registration if it is active now, else None."""
+        """Resume an interrupted registration, and return its id if it is active now, else None."""
         vault = self._vault.open()
         try:
             done = vault.resume_registration()
@@ -197,15 +220,31 @@ class KeySteps:
             done = None
         if done is not None:
             return done.registration_id.hex()
-        status = self._vault.confirmed_status(required=False)
+        status = self._status_for_change(required=False)
         active = _hex(status.registration_id)
         # A restore may have brought back an earlier registration of this device.
         return active if status.mine and active != before and not status.restored else None
 
+    def _status_for_change(self, *, required: bool) -> RecordStatus:
+        """Return the status of the vault's record, and ask a second data center to confirm it.
+
+        If the vault has no key, the SDK stops counting any earlier registration as this device's
+        own. Undoing a deletion can bring such a registration back, and it may hold a different key
+        than ours.
+        """
+        status = self._vault.confirmed_status(required=required)
+        if status.registration_id is None:
+            self._vault.disown_others(None)
+        return status
+
     # ------------------------------------------------------------ registering with the vault
 
-    def active_registration(self, profile: Profile, *, replace_record: bool) -> str | None:
-        """The vault's active registration, which a new one may replace.
+    def active_registration(
+        self, profile: Profile, *, replace_record: bool, way_out: Remedy = REPLACE_KEY
+    ) -> str | None:
+        """Check that the vault's active registration may be replaced, and return its id, if any.
+
+        `way_out` tells the user how to repeat the call with `replace_record`.
 
         Raises:
             AlreadyEnabled: the vault holds another device's key, and `replace_record` is not set.
@@ -215,15 +254,17 @@ class KeySteps:
         # Resolve any pending registration that a lost profile left behind.
         if self._vault.has_pending_registration():
             self._resume_registration(None)
-        status = self._vault.confirmed_status(required=True)
+        status = self._status_for_change(required=True)
         if not replace_record:
-            self._check_owner(profile, status)
+            self._check_owner(profile, status, way_out)
         return _hex(status.registration_id)
 
     def register(
         self, profile: Profile, change: Enable | ChangePassword | NewKey, password: bytes
     ) -> tuple[str, ...]:
-        """Lock the key of this change with a password, and finish it; returns `Secured.doubts`.
+        """Register the key under a password, and finish the change.
+
+        Returns the reasons why the registration is not confirmed, if there are any.
 
         `change.before` must be the result of `active_registration`, which checks whose key this
         replaces.
@@ -231,7 +272,6 @@ class KeySteps:
         Raises:
             VaultError: see quorumvault.errors.
             ValueError: the password has an invalid length.
-
         """
         key = self.key(profile) if isinstance(change, ChangePassword) else self.next_key(change)
         profile = self._save(profile, change=change)
@@ -253,7 +293,7 @@ class KeySteps:
     def _register(
         self, password: bytes, key: bytes, change: Enable | ChangePassword | NewKey
     ) -> Registered:
-        vault = self._vault.open()
+        vault = self._vault
         if change.before is None:
             return vault.register(password, key, if_absent=True)
         if isinstance(change, ChangePassword):
@@ -268,13 +308,14 @@ class KeySteps:
     def finish_repeat(
         self, kind: type[Change], password: bytes, *, leaked: bool = False
     ) -> tuple[str, ...] | None:
-        """Finish a failed call's registration, and return its doubts; None if this is no repeat.
+        """If this call repeats a failed one, finish the registration that the failed call began.
 
-        The caller removes `failed_call` once it has its result.
+        Returns the reasons why the registration is not confirmed, which may be an empty tuple.
+        Returns None if the call is not a repetition. The caller removes `failed_call` once it has
+        its result.
 
         Raises:
             Superseded: that registration is of no use any more, and only the user may make another.
-
         """
         failed = self.failed_call.load()
         if failed is None or failed.change != tag_of(kind):
@@ -306,15 +347,20 @@ class KeySteps:
         was_leaked = any(each.leaked for each in follow(profile.former, Keys.of(key))[:1])
         return failed.verifier.accepts(key, password) and (was_leaked or not leaked)
 
-    def _is_ours(self, profile: Profile, status: RecordStatus, *, or_former: bool = False) -> bool:
-        """Whether the vault's registration locks our key, whichever device made it."""
-        active = status.registration_id
-        return active is not None and (
-            _is_known(profile, status)
-            or self._copies.names_registration(profile, active, or_former=or_former)
-        )
+    def _owner_of(
+        self, profile: Profile, status: RecordStatus, *, or_former: bool = False
+    ) -> Owner:
+        """Whose key the vault's registration holds, whichever device made it."""
+        if status.registration_id is None:
+            return "unknown"
+        if _is_known(profile, status):
+            return "ours"
+        return self._copies.owner_of(profile, status.registration_id, or_former=or_former)
 
-    def _check_owner(self, profile: Profile, status: RecordStatus) -> None:
+    def _is_ours(self, profile: Profile, status: RecordStatus, *, or_former: bool = False) -> bool:
+        return self._owner_of(profile, status, or_former=or_former) == "ours"
+
+    def _check_owner(self, profile: Profile, status: RecordStatus, way_out: Remedy) -> None:
         """Refuse to replace a key in the vault that may be the only key to a backup."""
         if status.state not in {"active", "exhausted"}:
             return
@@ -331,35 +377,51 @@ class KeySteps:
                     "the vault was restored, and has a key that this device does not recognise. If"
                     " another device has set the newest password or key, recover with that"
                     " password. Otherwise ",
-                    Remedy("replace-vault-key", "change the password and confirm the replacement"),
+                    way_out,
                     ", which destroys the key in the vault",
                 )
                 raise AlreadyEnabled(message)
             message = Message(
                 "another device has changed the key or its password in the vault. ",
                 Remedy("recover-new-key", "Recover the key"),
-                " with the current password, and then try again",
+                " with the current password, and then try again. If you do not know that"
+                " password, ",
+                way_out,
+                ", which destroys the key in the vault",
             )
             raise AlreadyEnabled(message)
 
     # ------------------------------------------------------------ last steps
 
     def _complete(self, profile: Profile, registration: str | None) -> None:
-        """The key is locked: update the key store and the profile."""
+        """Update the key store and the profile, now that a password or digits protect the key."""
         change = profile.change
         answer = None if registration is None else held_now()
-        locked = {"registration": registration, "vault_answer": answer, "change": None}
+        locked: dict[str, object] = {
+            "registration": registration,
+            "vault_answer": answer,
+            "change": None,
+        }
         if isinstance(change, ChangePassword):
+            if registration and (keys := self._copies.current_keys(profile)):
+                self._copies.note_registration(profile, keys, registration)
             self._save(profile, mode="password", **locked)
             return
         if not isinstance(change, Enable | NewKey):
             raise DeviceStateError("the profile names no change that could be completed")
         if change.registered != registration:
             change = replace(change, registered=registration)
-            profile = self._save(profile, change=change)
+            profile = self._save(profile, change=change, vault_answer=answer)
+        elif registration:  # The vault answered an interrupted call, perhaps months ago.
+            locked["vault_answer"] = profile.vault_answer
         # The remaining steps are safe to repeat after a kill.
-        self._store.save("current", self.next_key(change))
+        key = self.next_key(change)
+        self._store.save("current", key)
         if isinstance(change, NewKey):
+            if registration:
+                self._copies.note_registration(profile, Keys.of(key), registration)
+            if profile.mode == "password" and change.how == "digits":
+                locked["change"] = SwitchToDigits(confirmed=True)  # the record is still to delete
             generation, created_s = change.generation, change.created_s
             old_folders = folders_to_delete(profile, change.key_id)
         else:
@@ -378,7 +440,7 @@ class KeySteps:
         self._store.erase("next")
 
     def _undo(self, profile: Profile) -> None:
-        """The registration will never be active: return to the state before the change."""
+        """Return to the state before the change, because its registration will never be active."""
         change = profile.change
         if isinstance(change, NewKey):  # keep the key, which may have a backup already
             self._save(profile, change=replace(change, asking=False, before=None))
@@ -389,7 +451,10 @@ class KeySteps:
             self._store.erase("next")
 
     def _delete_record(self, registration: str | None) -> RecordOutcome:
-        """Delete the vault's record if it is ours; returns what was found."""
+        """Delete the key in the vault for good if it is this device's.
+
+        Returns "deleted", "none" if the vault has no key, or "others" if the key is not ours.
+        """
         vault = self._vault.open()
         if self._vault.has_pending_registration():  # it could become active after the deletion
             try:
@@ -400,13 +465,25 @@ class KeySteps:
         profile = self._device.load()
         if profile.mode == "digits" and profile.vault_answer:  # it may be untrue from here on
             profile = self._save(profile, vault_answer=None)
+        if status.state == "none":
+            with contextlib.suppress(Conflict):
+                self._erase_hidden(registration)
         if status.registration_id is None:
             return "none"
         profile = replace(profile, registration=registration)
         if not self._is_ours(profile, status):
             return "others"
-        vault.delete(only=status.registration_id)
+        self._vault.erase(status.registration_id, is_active=True)
         return "deleted"
+
+    def _erase_hidden(self, registration: str | None) -> None:
+        """Erase for good a key whose earlier deletion can perhaps still be undone.
+
+        The request names one registration, or else an id that no registration has. So it cannot
+        delete a registration that another device makes meanwhile. In that case the call raises
+        Conflict, and the new registration has already destroyed the deleted key.
+        """
+        self._vault.erase(bytes.fromhex(registration or "") or bytes(32), is_active=False)
 
     def end_disable(self, change: Disable) -> RecordOutcome:
         """Delete the vault's record if the user has asked for that, and then this device's key."""
@@ -441,7 +518,8 @@ class KeySteps:
 def folders_to_delete(profile: Profile, new_key_id: str) -> tuple[str, ...]:
     """The folders to delete once the new key has replaced the current one.
 
-    A change begun by a format 1 client has no link to the old key, so the old backup is deleted.
+    A change begun by a format 1 client has not saved the old key under the new one, so the old
+    backup is deleted.
     """
     linked = any(link.is_under(folder_of(new_key_id)) for link in profile.former)
     if linked or profile.key_id in {None, new_key_id}:

@@ -3,19 +3,27 @@
 The vault allows few guesses (10 by default), so a score of 2 would be enough against strangers. We
 require 3, because an attacker may know the user. No result or error contains any part of the
 password (I11).
+
+zxcvbn knows only words in Latin letters, and takes ten guesses for any other character. That is too
+many for a word in another alphabet, and too few for a Chinese one, so we correct it by script.
 """
 
 from __future__ import annotations
 
+import math
+import unicodedata
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal
 
 from quorumvault import _arguments
+from quorumvault._internal import is_weak_password
 from quorumvault._tracebacks import hides_secrets
 from quorumvault.backup.errors import WeakPassword
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from zxcvbn import Result
 
 MIN_SCORE: Final = 3
 MIN_CHARACTERS: Final = 8
@@ -24,6 +32,22 @@ MAX_RATED: Final = 64
 """Longest text for zxcvbn, whose run time grows faster than the square of the length."""
 
 MAX_HINTS: Final = 32
+
+GUESSES_PER_CHARACTER: Final = 10
+"""What zxcvbn takes for a character that is part of no pattern."""
+GUESSES_PER_LETTER: Final = 5
+"""In an alphabet whose words zxcvbn lacks. Six letters then count as one of 15,000 words."""
+GUESSES_BY_SCRIPT: Final = {
+    "LATIN": GUESSES_PER_CHARACTER,
+    "HIRAGANA": GUESSES_PER_CHARACTER,
+    "KATAKANA": GUESSES_PER_CHARACTER,
+    "CJK": 20,
+    "HANGUL": 20,
+}
+"""The guesses per letter for the scripts to which `GUESSES_PER_LETTER` does not apply. A script is
+identified by the first word of the letter's name in Unicode."""
+
+COMMON: Final = "This is a very common password."
 
 Score = Literal[0, 1, 2, 3, 4]
 
@@ -73,18 +97,41 @@ def rate(password: str | bytes, hints: Sequence[str] = ()) -> Strength:
     if not text:
         return Strength(0, ("Type a password.",), "no time")
 
-    from zxcvbn import zxcvbn  # noqa: PLC0415 - its word lists take a fifth of a second to load
+    # Its word lists take a fifth of a second to load.
+    from zxcvbn import feedback, time_estimates, zxcvbn  # noqa: PLC0415
 
     hints = _arguments.several(hints, "hints", lambda hint, name: _arguments.text(hint or "", name))
-    known = [hint[:MAX_RATED] for hint in hints[:MAX_HINTS] if hint]
-    parts = {text[:MAX_RATED], text[-MAX_RATED:]}
-    best = max((zxcvbn(part, user_inputs=known) for part in parts), key=lambda r: r["guesses"])
-    feedback = best["feedback"]
-    weak = best["score"] < MIN_SCORE
-    sentences = (feedback["warning"], *feedback["suggestions"]) if weak else ()
+    known = [_plain(hint)[:MAX_RATED] for hint in hints[:MAX_HINTS] if hint]
+    plain = _plain(text)
+    parts = {plain[:MAX_RATED], plain[-MAX_RATED:]}
+    best = max((zxcvbn(part, user_inputs=known) for part in parts), key=_guesses)
+    is_common = is_weak_password(text.encode(errors="replace").decode())  # without surrogates
+    estimate = time_estimates.estimate_attack_times(1 if is_common else _guesses(best))
+    found = feedback.get_feedback(estimate["score"], best["sequence"])
+    warning = found["warning"] or (COMMON if is_common and len(text) >= MIN_CHARACTERS else "")
+    sentences = (warning, *found["suggestions"])
     advice = tuple(f"{sentence.rstrip('.')}." for sentence in sentences if sentence)
-    crack_time = best["crack_times_display"]["offline_slow_hashing_1e4_per_second"]
-    return Strength(best["score"], advice, crack_time)
+    crack_time = estimate["crack_times_display"]["offline_slow_hashing_1e4_per_second"]
+    return Strength(estimate["score"], advice, crack_time)
+
+
+def _plain(text: str) -> str:
+    """The text with composed letters, and with ordinary ones in place of full-width ones."""
+    return unicodedata.normalize("NFKC", text)
+
+
+def _guesses(result: Result) -> float:
+    """Return zxcvbn's estimate of the guesses needed, corrected for letters of other scripts."""
+    unmatched = (each["token"] for each in result["sequence"] if each["pattern"] == "bruteforce")
+    factors = (_guesses_for(each) / GUESSES_PER_CHARACTER for each in "".join(unmatched))
+    return float(result["guesses"]) * math.prod(factors)
+
+
+def _guesses_for(character: str) -> int:
+    if unicodedata.category(character)[0] not in "LM":  # neither a letter nor a vowel sign
+        return GUESSES_PER_CHARACTER
+    script = unicodedata.name(character, "").partition(" ")[0]
+    return GUESSES_BY_SCRIPT.get(script, GUESSES_PER_LETTER)
 
 
 def require(password: str | bytes, hints: Sequence[str] = ()) -> Strength:

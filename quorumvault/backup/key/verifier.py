@@ -21,7 +21,7 @@ COST: Final = 16
 
 
 class Verifier(Struct, frozen=True, forbid_unknown_fields=True):
-    """Recognises the password of one registration in the vault."""
+    """A keyed hash with which the device tests the password of one registration offline."""
 
     registration: str | None
     cost: Annotated[int, Meta(ge=1, le=18)]
@@ -29,12 +29,12 @@ class Verifier(Struct, frozen=True, forbid_unknown_fields=True):
     tag: bytes
 
     def accepts(self, key: bytes, password: bytes) -> bool:
-        """Whether this is the password."""
+        """Whether this verifier was made from this key and password."""
         return hmac.compare_digest(self.tag, _tag(key, password, self.salt, self.cost))
 
 
 def make_verifier(key: bytes, password: bytes, registration: str | None) -> Verifier:
-    """Make the verifier of a password that the vault has just accepted."""
+    """Hash a password that the vault has just accepted, so that the device can test it later."""
     salt = os.urandom(16)
     return Verifier(registration, COST, salt, _tag(key, password, salt, COST))
 

@@ -1,1 +1,4 @@
-"""Implements the longer methods of `Backup` as functions that take its `Parts`."""
+"""Implements the longer methods of `Backup` as functions.
+
+Each takes a `Parts`, which holds the profile, key store, vault and storage.
+"""

@@ -16,7 +16,7 @@ from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import FINISH_SWITCH, NewKey, leaves_password, new_key_in_vault
 from quorumvault.backup.key.digits import check_digits
 from quorumvault.backup.key.former_keys import follow
-from quorumvault.backup.key.replaced_keys import TAKE_NEW_KEY
+from quorumvault.backup.key.replaced_keys import IF_STOLEN, TAKE_NEW_KEY
 from quorumvault.backup.missing import missing_backups, note_forgotten
 from quorumvault.backup.operations.status import status
 from quorumvault.backup.results import Notice
@@ -77,7 +77,7 @@ def under_current_key(parts: Parts, options: CreateOptions, controls: Controls) 
     keys = Keys.of(parts.manager.key(profile))
     if not options.new_disk:
         parts.history.open_for_writing(profile)
-    _check_not_leaked(parts, keys)
+    _check_not_leaked(parts.history.learn_moved_and_links(keys))
     try:
         made = _under_key(parts, keys, options, controls)
     except StorageError as error:
@@ -89,7 +89,7 @@ def under_current_key(parts: Parts, options: CreateOptions, controls: Controls) 
         notices = (each for each in made.notices if each.code != "last-backup-missing")
         made = dataclasses.replace(made, notices=tuple(notices))
     # Check again: if the key was reported leaked meanwhile, this backup will be erased.
-    _check_not_leaked(parts, keys)
+    _check_not_leaked(parts.history.learn_moved(keys))
     _note_backup(parts, made)
     if (change := new_key_in_vault(profile.change)) is not None:
         # A key change was interrupted, and the vault may hold either the current key or the new
@@ -97,6 +97,7 @@ def under_current_key(parts: Parts, options: CreateOptions, controls: Controls) 
         next_keys = Keys.of(parts.manager.next_key(change))
         if not follow(profile.former, next_keys):  # a format 1 client began the change
             parts.manager.link(next_keys, leaked=False)
+        parts.history.learn_links(next_keys)
         second = _under_key(parts, next_keys, options, controls)
         parts.manager.update_new_key(
             change, generation=second.generation, created_s=second.created_s
@@ -120,8 +121,9 @@ def under_new_key(
     leaked: bool,
     old_digits: str | None,
     no_other_storage: bool,
+    replace: bool,
 ) -> Made:
-    """Make a backup under a new key, then lock that key by the password `secret` or by digits."""
+    """Make a backup under a new key, then protect that key with the password `secret` or digits."""
     if secret is not None and digits is None:
         doubts = _finish_interrupted(parts, secret, leaked=leaked)
         if doubts is not None:
@@ -135,31 +137,37 @@ def under_new_key(
     if (secret is None) == (digits is None):
         raise ValueError("give either a password or the digits")
     old = parts.copies.current_keys(profile)
-    if leaked or secret is not None:
-        # Fail now if the old key is missing. It is needed to tell the other devices about a leak,
-        # and a password's owner has no other way to the older backups.
-        parts.manager.key(profile)
-    if old is not None and not leaked:
-        _check_not_replaced(parts, profile, old)
+    _check_old_key(parts, profile, leaked=leaked)
     if secret is not None and not leaked:
         _check_other_storages(parts.manager.key(profile), old_digits, exist=not no_other_storage)
-    change = parts.manager.begin_new_key(profile)
+    # Whatever can refuse the new key is asked before it is made, and before anything is uploaded.
+    parts.manager.check_can_begin(profile)
+    parts.history.open_for_writing(profile)
+    if secret is not None:
+        parts.manager.check_new_key(profile, leaked=leaked, replace_record=replace)
+    change = parts.manager.begin_new_key(profile, leaked=leaked)
     key = parts.manager.next_key(change)
     if digits is not None:
         check_digits(digits, key)
         parts.manager.update_new_key(change, confirmed=True)
-    parts.history.open_for_writing(profile)
     if old is not None:
         parts.manager.link(Keys.of(key), leaked=leaked)
+    parts.history.learn_links(Keys.of(key))
     made = _under_key(parts, Keys.of(key), options, controls)
     parts.manager.update(**parts.storage.settings())
-    doubts = parts.manager.lock_new_key(secret, made.generation, made.created_s)
+    doubts = parts.manager.lock_new_key(
+        secret, made.generation, made.created_s, leaked=leaked, replace_record=replace
+    )
     old_opens = old is not None and not leaked
     return _conclude(parts, _of_new_key(parts, made, doubts, old_opens=old_opens))
 
 
 def _finish_interrupted(parts: Parts, secret: bytes, *, leaked: bool) -> tuple[str, ...] | None:
-    """Lock the key of an interrupted call, and return the doubts; None if a key is still needed."""
+    """Finish an interrupted `new_key`, so that the password protects the key that it made.
+
+    Returns the reasons why the registration is not confirmed, which may be an empty tuple.
+    Returns None if a new key must still be made.
+    """
     doubts = parts.manager.finish_repeat(NewKey, secret, leaked=leaked)
     change = parts.device.load().change
     if doubts is not None or leaked or not isinstance(change, NewKey) or change.how != "password":
@@ -169,8 +177,21 @@ def _finish_interrupted(parts: Parts, secret: bytes, *, leaked: bool) -> tuple[s
     return parts.manager.change_password(secret).doubts if is_locked else None
 
 
+def _check_old_key(parts: Parts, profile: Profile, *, leaked: bool) -> None:
+    if leaked or profile.mode == "password":
+        # Fail now if the old key is missing. It is needed to tell the other devices about a leak,
+        # and a password's owner has no other way to the older backups.
+        parts.manager.key(profile)
+    if not leaked and (old := parts.copies.current_keys(profile)):
+        _check_not_replaced(parts, profile, old)
+
+
 def _check_other_storages(old_key: bytes, old_digits: str | None, *, exist: bool) -> None:
-    """The vault holds one key, and only this storage gets the link from the new key to the old."""
+    """Require the old key's digits if the user has backups in other storages.
+
+    The vault holds only one key, and only this storage gets the old key encrypted under the new
+    one. So the other storages open only with the old digits until their next backup.
+    """
     if old_digits is not None:
         check_digits(old_digits, old_key)
     elif exist:
@@ -182,7 +203,10 @@ def _check_other_storages(old_key: bytes, old_digits: str | None, *, exist: bool
 
 
 def _of_new_key(parts: Parts, made: Made, doubts: tuple[str, ...], *, old_opens: bool) -> Made:
-    """Add what the user must know about a new key."""
+    """Add to a backup's result the notices about its new key.
+
+    `doubts` are the reasons why that key's registration is not confirmed.
+    """
     notices = [*made.notices, *([OLD_KEY_OPENS] if old_opens else [])]
     if status(parts).spare_digits == "outdated":
         notices.append(SPARE_DIGITS_OUTDATED)
@@ -190,8 +214,11 @@ def _of_new_key(parts: Parts, made: Made, doubts: tuple[str, ...], *, old_opens:
 
 
 def _under_key(parts: Parts, keys: Keys, options: CreateOptions, controls: Controls) -> Made:
-    """Make one backup under `keys`, which is either the current key or the pending new key."""
-    profile = parts.history.learn_links(keys)
+    """Make one backup under `keys`, which is either the current key or the pending new key.
+
+    The caller has just read from the storage which former keys that key has replaced.
+    """
+    profile = parts.device.load()
     storage, former = parts.storage.open(), follow(profile.former, keys)
     is_current = keys.key_id.hex() == profile.key_id
     has_password = is_current and profile.mode == "password"
@@ -222,17 +249,20 @@ def _under_key(parts: Parts, keys: Keys, options: CreateOptions, controls: Contr
     return made
 
 
-def _check_not_leaked(parts: Parts, keys: Keys) -> None:
-    if parts.history.learn_moved(keys).moved == "leaked":
+def _check_not_leaked(profile: Profile) -> None:
+    if profile.moved == "leaked":
         why = (
             "the key has leaked: another device has replaced it and erased all backups under it, so"
             " this device has no backup now. "
         )
-        raise KeyReplaced(Message(why, TAKE_NEW_KEY, ", then make one"))
+        raise KeyReplaced(Message(why, TAKE_NEW_KEY, ", then make one. ", IF_STOLEN))
 
 
 def _check_not_replaced(parts: Parts, profile: Profile, keys: Keys) -> None:
-    """Fail if another device has replaced the key, or the devices would get different keys."""
+    """Raise KeyReplaced if another device has replaced the key.
+
+    Making a further new key would leave the devices with different keys.
+    """
     moved = replaced_keys.read_moved(parts.storage.open(), keys)
     own = profile.change.key_id if isinstance(profile.change, NewKey) else None
     if profile.moved == "leaked" or (moved is not None and moved.key_id.hex() != own):
@@ -240,7 +270,11 @@ def _check_not_replaced(parts: Parts, profile: Profile, keys: Keys) -> None:
 
 
 def _conclude(parts: Parts, made: Made) -> Made:
-    """After a complete backup, retire former keys, check the lock, and collect the notices."""
+    """Finish a complete backup, and add notices for the user to its result.
+
+    Former keys are marked as replaced in the storage, and the backups under leaked ones are erased.
+    The vault is asked whether it still has the current key.
+    """
     before, notices = parts.device.load(), [*made.notices]
     try:
         erased = parts.history.retire_former()
@@ -273,5 +307,7 @@ def _conclude(parts: Parts, made: Made) -> Made:
         log.warning("backup %d is partial: Made.kept says what was not read", made.generation)
     for notice in {OLD_KEY_OPENS, KEY_REPLACED, PASSWORD_REMAINS}.intersection(notices):
         log.warning("%s", notice.message)
+    if lock is not None and lock.safety != "safe":
+        log.warning("%s", lock.warning)
     removed = made.removed_objects + erased.objects
     return dataclasses.replace(made, lock=lock, notices=tuple(notices), removed_objects=removed)

@@ -8,8 +8,8 @@ A call can be interrupted anywhere and repeated, because it keeps this order:
 4. Delete the vault's record if the user has asked for that, and last the device's key, which the
    earlier steps need.
 
-If the vault may have lost the key, deleting the device's copy can have the same effect as
-deleting the record. So it needs the same request.
+Unless the vault has just shown that it has the key, the device's copy may be the last one. It is
+then deleted only if the user gives the key up, or asks to delete the record.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from quorumvault.backup.errors import (
 )
 from quorumvault.backup.key import replaced_keys
 from quorumvault.backup.key.changes import Disable, folders_of
-from quorumvault.backup.key.lock_state import KEY_LOST, may_be_last_copy
 from quorumvault.backup.missing import note_forgotten
 from quorumvault.backup.operations.disable_plan import DisableFacts, plan_deletion
 from quorumvault.backup.removal import delete_key_folder
@@ -36,11 +35,12 @@ from quorumvault.backup.results import Notice
 from quorumvault.backup.series import Series
 from quorumvault.backup.stored import spare_name
 from quorumvault.backup.threads import check_stop
-from quorumvault.storage.messages import Message, Remedy
+from quorumvault.storage.messages import Message, Remedy, message_of
 
 if TYPE_CHECKING:
     from quorumvault.backup.key.copies import Owners
     from quorumvault.backup.key.device_profile import Profile
+    from quorumvault.backup.key.lock_state import KeyLock
     from quorumvault.backup.key.steps import RecordOutcome
     from quorumvault.backup.operations.disable_plan import DisablePlan
     from quorumvault.backup.operations.parts import Parts
@@ -54,21 +54,6 @@ WHY_KEPT: Final[dict[RecordOutcome, str]] = {
     "others": "The vault's key was not deleted, because another device has changed it or its"
     " password.",
 }
-LAST_COPY: Final = Message(
-    "the vault no longer has this device's key, so this may be its last copy; nothing was changed."
-    " To keep the backups in any storage open, first ",
-    Remedy("lock-key-again", "change the password, or switch to the 64 digits"),
-    ". If no password is to open any backup of this account, ",
-    Remedy("give-up-key", "ask to delete the vault's key too"),
-)
-PERHAPS_LAST_COPY: Final = Message(
-    "another device has changed the vault's record, and this storage does not show how. So this may"
-    " be the last copy of this device's key; nothing was changed. ",
-    Remedy("recover-new-key", "Recover the key"),
-    " with the current password first, or switch this device to the 64 digits. If no password is to"
-    " open any backup of this account, ",
-    Remedy("give-up-key", "ask to delete the vault's key too"),
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +79,13 @@ class Disabled:
 
 
 def disable(
-    parts: Parts, *, delete_copies: bool, delete_vault_key: bool, stop: threading.Event | None
+    parts: Parts,
+    *,
+    delete_copies: bool,
+    delete_vault_key: bool,
+    give_up_key: bool,
+    no_other_device: bool,
+    stop: threading.Event | None,
 ) -> Disabled:
     """Turn backups off; see `Backup.disable`. The caller holds the lock of the profile."""
     profile, manager = parts.device.load(), parts.manager
@@ -103,8 +94,11 @@ def disable(
     )
     if not delete_vault_key and manager.stored_keys() is not None:
         lock = manager.check_lock()
-        if lock and may_be_last_copy(lock, lambda: parts.copies.is_replaced(profile)):
-            raise AlreadyEnabled(LAST_COPY if lock.code in KEY_LOST else PERHAPS_LAST_COPY)
+        if lock is not None and lock.safety != "safe":
+            if not give_up_key:
+                raise _last_copy(lock)
+            if lock.code == "other-account":  # or backups could not be turned on for the new one
+                parts.vault.remove_state()
     if change.cleared and manager.stored_keys() is None:  # only the last step was interrupted
         return _end(parts, change, kept=())
     try:
@@ -123,6 +117,7 @@ def disable(
 
     facts = DisableFacts(
         delete_copies=delete_copies,
+        no_other_device=no_other_device,
         stored_folders=stored_folders,
         other_devices=owners.others,
         has_written=bool(owners.own) or Series(parts.device.folder).is_saved,
@@ -152,8 +147,21 @@ def disable(
     )
 
 
+def _last_copy(lock: KeyLock) -> AlreadyEnabled:
+    message = Message(
+        "nothing was changed, because this may be the last copy of this device's key. ",
+        message_of(lock, lock.warning or ""),
+        " If no backup under this key is needed any more, in any storage, ",
+        Remedy("give-up-key", "confirm that the key is given up"),
+    )
+    return AlreadyEnabled(message)
+
+
 def _end(parts: Parts, change: Disable, kept: tuple[str, ...]) -> Disabled:
-    """Take the last step, and tell the user if the vault still has a key."""
+    """Delete the vault's record if the user asked for that, and then this device's key.
+
+    The result has a notice for the user if the vault still has a key.
+    """
     record = parts.manager.end_disable(change)
     if record not in WHY_KEPT:
         return Disabled(record == "deleted", 0, kept)
@@ -216,7 +224,10 @@ def _stored_folders(parts: Parts, change: Disable) -> tuple[str, ...]:
 def _delete_copies(
     parts: Parts, profile: Profile, change: Disable, manifests: tuple[str, ...], plan: DisablePlan
 ) -> int:
-    """Delete this device's manifests, and what else the plan says; returns how many objects."""
+    """Delete this device's manifests, and its keys' folders if the plan says so.
+
+    Backups under leaked former keys are erased too. Returns the number of deleted objects.
+    """
     storage = parts.storage.open()
     # Finish erasing the backups under leaked keys, because no later backup of this device will.
     leaked = [each for each in parts.history.former(profile) if each.leaked]
@@ -243,5 +254,5 @@ def _delete_copies(
 
 
 def _key_ids(profile: Profile, change: Disable) -> list[str]:
-    """The ids of the current key and of the next one."""
+    """Return the ids of the current key and of any new key that is not in use yet."""
     return [name.partition("-")[2] for name in change.folders if name not in profile.old_folders]

@@ -6,10 +6,10 @@ neither can be brought back:
 1. **This device's manifests**, if the user asks for that.
 2. **The folders of its keys.** They hold the chunks and manifests of every device with these keys.
 
-The invariant: the folders stay if another device has backups in this storage. They also stay if
-this device has written nothing, because their data is then another device's, whose manifests may
-not have been synchronised yet. A listing may lack a device's first backup for a while, so `disable`
-waits and lists again before it deletes folders.
+The invariant: the folders stay unless the user says that no other device uses this storage. No
+listing can show that, because a synchronised folder may be days behind. The user can be wrong, so
+they also stay if another device has backups here, or if this device has written nothing, in which
+case their data is another device's. `disable` waits and lists again before it deletes folders.
 
 The vault's record is no part of the plan. It serves every storage of the account, so no listing
 can show that nobody needs it. Only the user's explicit request deletes it.
@@ -40,6 +40,7 @@ class DisableFacts:
 
     Attributes:
         delete_copies: the user wants this device's backups to be deleted.
+        no_other_device: the user says that no other device backs up to this storage.
         stored_folders: the folders of this device's keys that are in the storage.
         other_devices: the names of the other devices that have backups in those folders.
         has_written: this device has made a backup, or removed those of another device.
@@ -48,6 +49,7 @@ class DisableFacts:
     """
 
     delete_copies: bool
+    no_other_device: bool
     stored_folders: tuple[str, ...]
     other_devices: tuple[str, ...]
     has_written: bool
@@ -59,8 +61,9 @@ class DisablePlan:
     """What to delete, and what to tell the user.
 
     Attributes:
-        deletes_own_manifests: the first of the two things in the module's docstring.
-        deletes_key_folders: the second.
+        deletes_own_manifests: whether this device's manifests are deleted.
+        deletes_key_folders: whether the folders of its keys are deleted too, with the chunks and
+            manifests of every device that uses these keys.
 
     """
 
@@ -70,11 +73,12 @@ class DisablePlan:
 
 
 def plan_deletion(facts: DisableFacts) -> DisablePlan:
-    """Decide what to delete."""
+    """Decide what turning backups off deletes in the storage, and what the user is told."""
     deletes_own_manifests = facts.delete_copies and facts.has_written and bool(facts.stored_folders)
+    is_alone = facts.no_other_device and not facts.other_devices
     return DisablePlan(
         deletes_own_manifests=deletes_own_manifests,
-        deletes_key_folders=deletes_own_manifests and not facts.other_devices,
+        deletes_key_folders=deletes_own_manifests and is_alone,
         notices=_notices(facts),
     )
 
@@ -85,9 +89,20 @@ def _notices(facts: DisableFacts) -> tuple[Notice, ...]:
         notices.append(_others_stay(facts))
     elif facts.delete_copies and facts.stored_folders and not facts.has_written:
         notices.append(NOTHING_WRITTEN)
+    elif facts.delete_copies and facts.stored_folders and not facts.no_other_device:
+        notices.append(_data_stays(facts))
     if facts.delete_copies and facts.lacks_own_backups:
         notices.append(COPIES_ELSEWHERE)
     return tuple(notices)
+
+
+def _data_stays(facts: DisableFacts) -> Notice:
+    return Notice(
+        "other-devices",
+        "The backups of this device are removed, but their encrypted data stays, because another"
+        " device may use it for a backup that has not arrived yet. If no other device uses this"
+        f" storage, delete these folders there: {', '.join(facts.stored_folders)}.",
+    )
 
 
 def _others_stay(facts: DisableFacts) -> Notice:

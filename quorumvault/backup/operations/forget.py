@@ -31,10 +31,9 @@ class Freed:
 
     Attributes:
         freed_bytes: deleted by this call.
-        waiting_bytes: announced for removal. Daily backups delete them after three days, even if
+        waiting_bytes: marked for removal. Daily backups delete them after three days, even if
             they fail because the storage is full.
-        unannounced_bytes: not announced, because the storage had no room for that.
-
+        unannounced_bytes: not yet marked for removal, because the storage had no room for the list.
     """
 
     freed_bytes: int
@@ -100,7 +99,7 @@ def free_space(parts: Parts, *, now: bool) -> Freed:
         halves = {each.name for each in catalog.unreadable if isinstance(each.error, Damaged)}
         series.delete(catalog, halves.intersection(series.unconfirmed))
         store_gate(catalog)
-        lists = FileLists(storage, series.cache, catalog.threads, catalog.damaged)
+        lists = FileLists(storage, series.cache, catalog.requests, catalog.damaged)
         freed = waiting = unannounced = 0
         try:
             for keys in catalog.all_keys:
@@ -123,7 +122,7 @@ def free_space(parts: Parts, *, now: bool) -> Freed:
 
 @contextlib.contextmanager
 def _opened(parts: Parts) -> Iterator[tuple[Catalog, Series]]:
-    """Lock the profile, and find the backups of this device."""
+    """Lock the profile, and yield the storage's backups and this device's record of its own."""
     _, keys = parts.history.keys_for_reading()
     with parts.device.locked():
         profile, series = parts.device.load(), Series(parts.device.folder)

@@ -1,4 +1,4 @@
-"""The parts that a `Backup` is made of."""
+"""Groups the objects that a `Backup` works with, so that they can be passed on together."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """The objects that operations use. `device_name` is None unless the application gave one."""
+    """The profile, key store, vault, storage and key manager that a `Backup` works with.
+
+    `device_name` is None unless the application gave one.
+    """
 
     device: DeviceProfile
     key_store: KeyStore

@@ -25,6 +25,7 @@ from quorumvault.backup.key.digits import locate, read_digits
 from quorumvault.backup.key.former_keys import follow, make_link
 from quorumvault.backup.key.key_store import KEY_BYTES
 from quorumvault.backup.key.lock_state import ASK_TIMEOUT_S
+from quorumvault.backup.key.steps import REPLACE_KEY
 from quorumvault.backup.key.verifier import make_verifier
 from quorumvault.errors import VaultError
 from quorumvault.storage.messages import Message, Remedy
@@ -46,7 +47,9 @@ DISK_AWAY: Final = (
     " connect their disk. If they are gone for good, recover with the address of a new storage, or"
     " first make a backup in this one on the other device"
 )
-REPLACE_KEY: Final = Remedy("replace-vault-key", "change the password and confirm the replacement")
+OR_REPLACE: Final = Message(
+    ". To destroy what the vault holds, and store this device's key there, ", REPLACE_KEY
+)
 EARLIER_KEY: Final = Message(
     "the vault has an earlier key than this device, so no password opens the newer backups. To"
     " store this device's key there, ",
@@ -75,21 +78,24 @@ def with_password(parts: Parts, password: str | bytes, secret: bytes, *, link_ke
             moved = vault.status(timeout_s=ASK_TIMEOUT_S)
             source = moved.registration_id if moved.moved_from == source else source
     if len(key) != KEY_BYTES:
-        raise WrongKey("what the vault holds for this account is not a backup key")
+        why = "what the vault holds for this account is not a backup key"
+        raise WrongKey(Message(why, OR_REPLACE if profile.mode == "password" else ""))
     registration = source.hex() if source else None
     link = partial(_link, parts, profile, is_agreed=link_keys, is_restored=record.restored)
     _adopt(parts, profile, key, "password", registration, link)
     parts.manager.update(verifier=make_verifier(key, secret, registration))
+    if registration and record.move in {"due", "unfinished"}:  # a move makes a new registration
+        parts.copies.note_registration(parts.device.load(), Keys.of(key), registration)
 
 
 def with_digits(parts: Parts, text: str) -> None:
     """Recover the key from its 64 digits."""
-    profile = parts.manager.finish_pending()
+    profile = parts.manager.finish_pending(strict=False)  # digits must work without the vault
     if profile.mode == "password" and not _needs_key(parts, profile):
         raise AlreadyEnabled("a password locks the key on this device: switch instead")
     key = _locate(parts.storage.open(), text)
     if profile.mode == "password" and profile.key_id == key_id_of(key).hex():
-        # These are the spare digits, so the key stays locked by its password.
+        # These are the spare digits, so the password still protects the key.
         parts.key_store.save("current", key)
         parts.history.learn_moved(Keys.of(key))
     else:
@@ -130,7 +136,7 @@ def _adopt(
     registration: str | None,
     link: Callable[[Keys], None] | None = None,
 ) -> None:
-    """Find the backups of a recovered key, and make it the key of this device."""
+    """Find the backups of a recovered key, and make that key the current one on this device."""
     keys, storage = Keys.of(key), parts.storage.open()
     same = profile.key_id == keys.key_id.hex()
     moved = replaced_keys.read_moved(storage, keys)
@@ -151,17 +157,18 @@ def _adopt(
     if is_linking:
         # A key that was itself replaced must not come to open its successor.
         if moved is not None or link is None or not both_have_password:
-            raise AlreadyEnabled(
+            why = (
                 f"{OTHER_KEY}: recover with another profile, or disable backups here first if you"
                 " don't need those backups"
             )
+            raise AlreadyEnabled(Message(why, OR_REPLACE if both_have_password else ""))
         link(keys)
         continues = True
     found = parts.copies.catalog(keys, skip_refused=True)
     if not is_linking:
         with contextlib.suppress(NoBackup):  # a device may be lost before it makes its first backup
             found.require_backups()
-    if not continues and mode == "password":
+    if not same and mode == "password":
         parts.vault.disown_others(registration)
     generation = max((each.generation for each in found.backups), default=0)
     known = parts.storage.known_generation(profile)
@@ -182,7 +189,10 @@ def _adopt(
 
 
 def _follows(parts: Parts, keys: Keys) -> bool:
-    """Whether `keys` succeeds this device's key. If so, the profile gets a link between them."""
+    """Whether `keys` has replaced this device's key.
+
+    If so, the old key is saved encrypted under the new one.
+    """
     profile = parts.history.learn_links(keys)
     former = [each.keys for each in follow(profile.former, keys)]
     if any(each.key_id.hex() == profile.key_id for each in former):
@@ -220,7 +230,10 @@ def _has_needed_key(parts: Parts, profile: Profile, keys: Keys) -> bool:
 def _link(
     parts: Parts, profile: Profile, keys: Keys, *, is_agreed: bool, is_restored: bool
 ) -> None:
-    """Make `keys` the successor of this device's key. Only the user knows whether it is."""
+    """Record that `keys` has replaced this device's key, so that it opens the older backups too.
+
+    Only the user can know whether that is true, so the call fails unless `is_agreed` is set.
+    """
     if is_restored:
         raise AlreadyEnabled(RESTORED_KEY)
     try:

@@ -12,7 +12,7 @@ from quorumvault.backup.key.changes import Disable, Enable, NewKey, describe, is
 from quorumvault.backup.key.lock_state import ASK_TIMEOUT_S, describe_lock
 from quorumvault.backup.series import KEEP_DAYS, Series
 from quorumvault.storage.messages import Advising
-from quorumvault.storage.traffic import Traffic
+from quorumvault.storage.time_limits import run_within
 from quorumvault.storage.urls import parse_url
 
 if TYPE_CHECKING:
@@ -100,11 +100,16 @@ def status(
 
 
 def _lock(parts: Parts, profile: Profile, *, ask: bool, briefly: bool) -> KeyLock | None:
-    """Ask the vault. If another device has changed the record, that needs the storage too."""
+    """Return whether the vault still has the key, from its saved answer unless `ask` is set.
+
+    If another device has changed the record, asking also reads the storage. With `briefly`, one
+    time limit covers both.
+    """
     state = parts.manager.lock_state
     if not (ask and briefly):
         return state(profile, ask=ask)
     try:
-        return Traffic().watch(lambda: state(profile, ask=True), 2 * ASK_TIMEOUT_S)
+        return run_within(2 * ASK_TIMEOUT_S, lambda: state(profile, ask=True))
     except TimeoutError:
-        return describe_lock("it or the storage did not answer in time", profile.vault_answer)
+        why = "it or the storage did not answer in time"
+        return describe_lock(why, profile.vault_answer, asked=True)

@@ -1,4 +1,4 @@
-"""Finds out which files damaged or refused objects cost, and which older backups have them."""
+"""Finds the files that need damaged or refused objects, and the older backups that have them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class Losses:
-    """The chunks and pages of a backup of which no copy opens, and the files that need them."""
+    """The chunks and pages of a backup that have no readable copy, and the files that need them."""
 
     chunks: dict[Chunk, Damaged | ObjectRefused] = field(default_factory=dict)
     gaps: set[Gap] = field(default_factory=set)
@@ -62,7 +62,7 @@ class Losses:
     def find_older(
         self, catalog: Catalog, lists: FileLists, backup: StoredBackup, selection: Selection
     ) -> None:
-        """Find the newest older backup with a version of each file."""
+        """For each lost file, find the newest older backup that has a readable version of it."""
         gaps = self.gaps
         for older in catalog.of_series(catalog.series_of(backup)):
             if older.generation >= backup.generation or (not gaps and all(self.files.values())):
@@ -84,7 +84,7 @@ class Losses:
                 gaps = set()  # still older lists would add files that were deleted since
 
     def notice(self, generation: int, *, from_older: bool) -> Notice:
-        """Tell what is lost, and how to get it."""
+        """Return a notice that names the lost files, and says how the user may still get them."""
         found = sum(map(bool, self.files.values()))
         remedy = Remedy("restore-from-older", "which are restored only on request")
         used = "which take their place. To get the newest ones later, move the older versions away"

@@ -32,7 +32,7 @@ def database_of(path: EntryPath) -> EntryPath | None:
 
 
 def leftover_log(database: EntryPath, log: EntryPath) -> TargetExists:
-    """The error for a log in the target whose database is to be restored."""
+    """Return the error for a stale SQLite log in the target, which would corrupt the database."""
     return TargetExists(
         f"{path_text(log)} in the target is a leftover log, which would corrupt the restored"
         f" database {path_text(database)}; close the program that uses it, move the log away and"

@@ -52,7 +52,10 @@ _SYNC_BYTES: Final = 32 * 1_048_576
 
 @dataclass(slots=True)
 class _OutputFile:
-    """A file with `left` bytes still to write; if `new`, the job of its only part creates it."""
+    """A file that is being restored, with `left` bytes still to write.
+
+    If `new` is set, it lies in a single chunk, and is created when that chunk is written.
+    """
 
     entry: File
     left: int
@@ -61,7 +64,7 @@ class _OutputFile:
 
 @dataclass(slots=True)
 class _Job:
-    """A chunk, and the parts of files that it contains.
+    """One download task: a chunk, and the parts of files to write from it.
 
     A part is (file, offset in the file, offset in the chunk, length).
     """
@@ -72,7 +75,7 @@ class _Job:
 
     @property
     def reaches_end(self) -> bool:
-        """Whether its latest part is the last one in the chunk."""
+        """Whether the part that was added last reaches the end of the chunk's data."""
         file, _, start, length = self.parts[-1]
         return file.entry.ends_pack or start + length == self.chunk.length
 
@@ -90,7 +93,7 @@ class _CachedChunk(ThreadBuffer):
 
 
 class Fetcher:
-    """Writes entries of one backup into a tree, and reports their bytes as progress.
+    """Downloads the files of one backup into the staging folder, and reports progress in bytes.
 
     If `lost` is given, it receives the damaged or refused chunks. The caller must discard their
     files, and those in `left_out`.
@@ -122,7 +125,7 @@ class Fetcher:
         self._unsynced = 0
 
     def run(self, entries: Iterable[Entry]) -> None:
-        """Write the entries; `Tree.finish_folders` completes the folders.
+        """Create and fill the files, folders and symlinks; folders get their metadata later.
 
         Raises:
             Damaged, ObjectRefused: names the object and the affected files.
@@ -130,7 +133,6 @@ class Fetcher:
             TargetError: as `LeftOut` decides.
             OSError: the disk failed to sync.
             StorageError: the provider refused or failed.
-
         """
         left_out = self._left_out
         with chunk_pool(self._catalog, self._do) as put, Parents(self._tree.descriptor) as parents:
@@ -150,7 +152,10 @@ class Fetcher:
     # ------------------------------------------------------------ making jobs
 
     def _create(self, entry: Entry, parents: Parents) -> _OutputFile | None:
-        """Create an entry; returns it if it is a file that still needs chunks."""
+        """Create a file, folder or symlink; return it if it is a file that still needs content.
+
+        A file that lies in a single chunk is usually created only when that chunk is written.
+        """
         if (
             isinstance(entry, File)
             and len(entry.parts) == 1
@@ -187,7 +192,11 @@ class Fetcher:
             offset += length
 
     def _job_of(self, chunk: Chunk, put: _Put) -> _Job:
-        """Switch to the job of this chunk, and queue the jobs that are probably complete."""
+        """Return the download task that collects the file parts in this chunk, creating it if new.
+
+        First the previous task is handed to the threads if its chunk seems used up, and so are the
+        oldest tasks if too many parts are waiting.
+        """
         if self._latest is not None and self._latest.reaches_end:
             self._queue(self._latest.chunk, put)
         while self._waiting_parts >= _MAX_WAITING_PARTS:
@@ -209,10 +218,10 @@ class Fetcher:
         if refused and all(part[0].entry.path in refused for part in job.parts):
             return
         small = job.bytes < LARGE_BYTES * len(job.parts)
-        turn = self._small_files if small else contextlib.nullcontext()
+        lock = self._small_files if small else contextlib.nullcontext()
         written = False
         if self._tree.resumed:
-            with turn:
+            with lock:
                 written = self._is_written(job)
         try:
             content = None if written else self._content(job)
@@ -221,7 +230,7 @@ class Fetcher:
                 raise _with_files(error, job) from error
             self._lost[job.chunk] = type(error)(str(error))  # a traceback would keep its buffers
             return
-        with turn, Parents(self._tree.descriptor) as parents:
+        with lock, Parents(self._tree.descriptor) as parents:
             for file, offset, start, length in job.parts:
                 data = None if content is None else content[start : start + length]
                 try:

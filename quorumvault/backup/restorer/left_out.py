@@ -1,4 +1,4 @@
-"""Decides what it costs when the target's disk refuses one entry.
+"""Decides whether a restore can continue when the target's disk refuses one entry.
 
 Nothing predicts which names, sizes or kinds of files a disk accepts: each entry is tried. If it is
 refused while the disk still takes other files, a partial restore leaves it out and lists it. A disk
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class LeftOut:
-    """The entries that the disk refused; safe to share among threads.
+    """Collects the entries that the target's disk refused to create; it is thread-safe.
 
     Args:
         differences: receives the cause for each entry.
@@ -38,7 +38,6 @@ class LeftOut:
     Attributes:
         paths: the refused entries. A folder stands for everything in it.
         colliding: those of them whose name leads to another entry, which must not be touched.
-
     """
 
     def __init__(
@@ -54,7 +53,7 @@ class LeftOut:
     def add(self, path: EntryPath, error: OSError, *, created: bool = False) -> None:
         """Leave an entry out; raises a TargetError if the restore must end instead.
 
-        `created` means that the entry is in the tree already, and has to be discarded.
+        `created` means that the entry is in the staging folder already, and has to be discarded.
         """
         if error.errno in DISK_FULL:
             raise target_error(error, path_text(path)) from error

@@ -55,7 +55,9 @@ def interrupted_backup(
 
 
 def resume(target: int, path: pathlib.Path, ticket: Ticket, keys: Sequence[Keys]) -> Staging | None:
-    """Open the staging folder with this ticket, if any, and remove others under these keys.
+    """Open the staging folder in which an earlier call began the same restore, if there is one.
+
+    The unused staging folders of other restores under these `keys` are removed.
 
     Raises:
         InUse: another call is using it.

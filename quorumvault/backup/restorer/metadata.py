@@ -38,12 +38,11 @@ _Arguments = ParamSpec("_Arguments")
 
 
 class Metadata:
-    """Sets the metadata of entries in one tree; safe to share among threads.
+    """Sets the owner, attributes, mode and time of restored entries; it is thread-safe.
 
     Args:
         new_owner: the user and group that the entries have so far; None if unknown.
         differences: receives what could not be set.
-
     """
 
     def __init__(self, new_owner: tuple[int, int] | None, differences: Differences) -> None:

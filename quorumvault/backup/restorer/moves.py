@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 class Moves:
-    """Moves the contents of the tree to the target, and merges folders that exist there.
+    """Moves restored files from the staging folder to the target, merging existing folders.
 
     Each path is logged before it is moved; `earlier` are the ones that a killed call logged.
     If `skipped` is given, name conflicts are recorded there instead of raising an error. What the
@@ -40,7 +40,6 @@ class Moves:
     Attributes:
         remade: the folders that were created in the target instead of being moved, each with its
             status in the tree.
-
     """
 
     def __init__(
@@ -67,7 +66,10 @@ class Moves:
         self.remade: dict[EntryPath, os.stat_result] = {}
 
     def run(self, *, whole_folders: bool) -> None:
-        """Move everything, or else each file on its own; raises TargetError or OSError."""
+        """Move all staged entries to the target; raises TargetError or OSError.
+
+        With `whole_folders`, a folder is moved with its contents. Otherwise files move one by one.
+        """
         self._whole_folders = whole_folders
         waiting: list[EntryPath] = [()]
         while waiting:
@@ -88,7 +90,10 @@ class Moves:
             self._copy_metadata(path, status)
 
     def _copy_metadata(self, path: EntryPath, status: os.stat_result) -> None:
-        """Set what the disk has kept for the folder in the tree; the rest was reported then."""
+        """Copy owner, mode, attributes and time from a staged folder to its folder in the target.
+
+        Errors are ignored. What this disk cannot store was reported when the folder was staged.
+        """
         with (
             contextlib.suppress(OSError),
             open_folder(self._tree, path) as source,
@@ -101,7 +106,13 @@ class Moves:
             os.utime(goal, ns=(status.st_mtime_ns, status.st_mtime_ns))
 
     def _try_move(self, source: int, goal: int, path: EntryPath) -> bool:
-        """As `_move`; if the disk refuses a database or a log, the whole item stays in the tree."""
+        """Move an entry to the target, or leave it out if the disk refuses it.
+
+        Returns False for a folder whose contents must still be merged into the target's folder.
+
+        If a refused entry is a database or its log, the database and all its logs stay in the
+        staging tree.
+        """
         database = database_of(path)
         item = None if database is None else self._databases.get(database)
         if item is not None and database in self._left_out.paths:
@@ -167,7 +178,7 @@ class Moves:
         return True
 
     def _adopt_folder(self, path: EntryPath, ours: os.stat_result) -> None:
-        """Count an existing folder as remade if a killed call created it."""
+        """Add a folder that exists in the target to `remade`, if a killed restore created it."""
         if path in self._earlier and not self._whole_folders:
             self.remade[path] = ours
 
@@ -239,12 +250,12 @@ def exists(root: int, path: EntryPath) -> bool:
 
 
 def frame(data: bytes) -> bytes:
-    """Encode one frame of the log."""
+    """Prefix one record of the log of moves with its length."""
     return len(data).to_bytes(4, "big") + data
 
 
 def frames(data: bytes) -> Iterator[bytes]:
-    """Decode every complete frame; a kill may have truncated the last one."""
+    """Yield each complete record of the log of moves; a kill may have cut off the last one."""
     start = 0
     while len(data) - start >= 4:
         end = start + 4 + int.from_bytes(data[start : start + 4], "big")

@@ -1,4 +1,4 @@
-"""Collects what a restore could not bring back as it was: one notice for each kind."""
+"""Collects what a restore could not reproduce exactly, and makes one notice for each kind."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ MAX_NAMED: Final = 5  # the most paths that one message lists
 
 
 class Difference(Enum):
-    """How the target differs from the backup; the name gives the code of the notice."""
+    """A way in which restored files can differ from the backup, such as a lost owner.
+
+    The member's name gives the code of the notice, and its value is the message.
+    """
 
     OWNER_NOT_RESTORED = (
         "The owner or group of {} could not be set. That takes root, and a disk that has owners."
@@ -65,7 +68,10 @@ class Difference(Enum):
 
 
 class Differences:
-    """Counts the paths of each kind, and keeps the first ones; safe to share among threads."""
+    """Collects the paths that could not be restored exactly, by the kind of difference.
+
+    It counts them all, and keeps the first few for the notice. It is thread-safe.
+    """
 
     def __init__(self) -> None:
         self.counts: Counter[Difference] = Counter()
@@ -74,7 +80,7 @@ class Differences:
         self._lock = threading.Lock()
 
     def add(self, kind: Difference, path: EntryPath, cause: str = "") -> None:
-        """Record one path; `cause` is the answer of the system."""
+        """Record that a path was not restored exactly; `cause` is the system's error message."""
         with self._lock:
             if cause:
                 self._causes.setdefault(kind, set()).add(cause)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class OlderBackups:
-    """The backups that the device made before `backup`, which a restore has selected."""
+    """Searches the backups that a device made before `backup`, for files that `backup` lacks."""
 
     catalog: Catalog
     lists: FileLists
@@ -38,7 +38,10 @@ class OlderBackups:
     stop: threading.Event
 
     def missing_error(self, missing: Sequence[str]) -> NotInBackup | None:
-        """The error that names a backup for each of these paths; None if no backup has any."""
+        """Return an error that names, for each missing path, the newest older backup that has it.
+
+        Returns None if no older backup has any of them.
+        """
         target = os.fspath(self.options.target.absolute())
         common = {"target": target if target.isprintable() else None, "device": self._device()}
         parts: list[str | Remedy] = []

@@ -1,6 +1,6 @@
 """Checks, before anything is downloaded, that all selected files can be restored to the target.
 
-It reads all entries and reports names that the disk takes for the same, existing files, leftover
+It reads all entries and reports names that the disk treats as equal, existing files, leftover
 logs of databases, symlinks in place of folders, and too little disk space. It also decides what is
 missing in the target. Whether the disk accepts an entry shows only when it is tried (`left_out`).
 """
@@ -36,7 +36,7 @@ _FILE_TYPES: Final = {File: stat.S_IFREG, Folder: stat.S_IFDIR, Symlink: stat.S_
 
 
 class Preflight:
-    """What a restore would create, and what prevents it.
+    """Checks what a restore would create in the target, and what would prevent it.
 
     Args:
         target: descriptor of the target folder.
@@ -48,7 +48,6 @@ class Preflight:
     Attributes:
         wanted: for each checked entry, whether it is to be restored.
         merged: the folders that exist in the target, with their place in `wanted` and their disk.
-
     """
 
     def __init__(
@@ -93,13 +92,12 @@ class Preflight:
                     self._error = self._error or error
 
     def totals(self, ticket: Ticket) -> Totals:
-        """What the restore will create.
+        """Return how many files, folders and bytes the restore will create, or raise if it cannot.
 
         Raises:
-            NameNotPossible: the disk takes two names for the same.
+            NameNotPossible: the disk treats two different names as equal.
             TargetExists: files exist already; names the first ones.
             TargetRefused: a folder in the target is a symlink, or on another disk.
-
         """
         if self._error is not None:
             raise self._error

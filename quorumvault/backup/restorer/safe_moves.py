@@ -247,9 +247,10 @@ def _rename_exclusively(source: int, name: bytes, target: int, new_name: bytes) 
 
 
 def move_folder_portably(source: int, name: bytes, target: int, new_name: bytes) -> None:
-    """As `move_no_replace` for a folder, if the disk does not support exclusive renames.
+    """Move a folder without replacing anything, on a disk that has no exclusive renames.
 
-    A rename can only replace an empty folder, and `mkdir` makes sure that it is ours.
+    It first creates an empty folder with the new name, which fails if the name is taken. The rename
+    then replaces only that empty folder.
     """
     os.mkdir(new_name, 0o700, dir_fd=target)
     try:
@@ -261,7 +262,7 @@ def move_folder_portably(source: int, name: bytes, target: int, new_name: bytes)
 
 
 def move_file_portably(source: int, name: bytes, target: int, new_name: bytes) -> None:
-    """As `move_no_replace` for a file: by a hard link, if the disk has them."""
+    """Move a file without replacing another one, by a hard link if the disk has them."""
     try:
         os.link(name, new_name, src_dir_fd=source, dst_dir_fd=target, follow_symlinks=False)
     except OSError:  # disks without hard links differ in their answer
@@ -271,9 +272,10 @@ def move_file_portably(source: int, name: bytes, target: int, new_name: bytes) -
 
 
 def move_file_if_free(source: int, name: bytes, target: int, new_name: bytes) -> None:
-    """Look the new name up, then rename.
+    """Rename a file after checking that the new name does not exist.
 
-    No empty file reserves the name: if `rclone mount` is uploading it, the empty one can stay.
+    The name is not reserved with an empty file. If `rclone mount` were uploading that file during
+    the rename, the empty file could remain in place of the real one.
     """
     try:
         os.lstat(new_name, dir_fd=target)
@@ -284,7 +286,10 @@ def move_file_if_free(source: int, name: bytes, target: int, new_name: bytes) ->
 
 
 def has_exclusive_moves(folder: int, name: bytes, free_name: bytes) -> bool:
-    """Try to give a file another name by an exclusive rename, or else by a hard link."""
+    """Test whether the disk can move a file without replacing another one.
+
+    It tries an exclusive rename to `free_name`, and then a hard link.
+    """
     with contextlib.suppress(OSError):
         _rename_exclusively(folder, name, folder, free_name)
         return True

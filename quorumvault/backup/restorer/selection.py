@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import difflib
 import heapq
+import itertools
 import os
+import unicodedata
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import NotInBackup
@@ -21,16 +23,21 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.entries import Entry, EntryPath
     from quorumvault.backup.format.pages import Gap
     from quorumvault.backup.options import RestoreOptions
+    from quorumvault.backup.restorer.page_search import Span
 
 MAX_SUGGESTIONS: Final = 3  # similar paths to suggest for an unknown name
 MIN_SIMILARITY: Final = 0.6
+MAX_SPELLINGS: Final = 128  # with more paths, a search would read most pages anyway
 
 
 class Selection:
     """The paths to restore; also records which of them the backup contains."""
 
     def __init__(self, options: RestoreOptions) -> None:
-        """A path of `only` that contains a wildcard is also a pattern; raises NotInBackup."""
+        """Parse the paths to restore and to exclude; raises NotInBackup for an invalid path.
+
+        A path in `options.only` that contains a wildcard also counts as a pattern.
+        """
         self._requested = {text: parse_path_text(text) for text in options.only}
         for text, paths in self._requested.items():
             if not all(paths):
@@ -41,6 +48,40 @@ class Selection:
         self._patterns = Patterns([text for text in options.only if wildcards & set(text)])
         self._excluded = Patterns(options.exclude)
         self._found = dict.fromkeys(map(_comparable, self.paths), False)
+
+    def spans(self) -> set[Span] | None:
+        """The ranges of paths that hold the selected entries; None if they may be anywhere.
+
+        Each name is sought as it was typed, and with composed and with decomposed accents.
+        """
+        sought = [*itertools.islice(self._spelt(), MAX_SPELLINGS + 1)]
+        if self._patterns.patterns or not 0 < len(sought) <= MAX_SPELLINGS:
+            return None
+        spans: set[Span] = set()
+        for path in sought:
+            above = (path[:length] for length in range(1, len(path)))
+            spans.update((each, each) for each in (*above, *logs_of(path)))
+            spans.add((path, (*path[:-1], path[-1] + b"\0")))  # all that lies below it
+        return spans
+
+    def is_among(self, entries: Iterable[Entry]) -> bool:
+        """Whether these entries, from a search of only some pages, include every requested path.
+
+        Each path must be in one of the Unicode spellings that the search looked for.
+
+        A folder with another spelling may continue in pages that the search has skipped.
+        """
+        sought, found = set(self._spelt()), set()
+        for entry in entries:
+            if (name := _comparable(entry.path)) in self._found:
+                if entry.path not in sought:
+                    return False
+                found.add(name)
+        return all(found.intersection(map(_comparable, each)) for each in self._requested.values())
+
+    def _spelt(self) -> Iterator[EntryPath]:
+        for path in self.paths:
+            yield from itertools.product(*map(_spellings, path))
 
     def select(self, entries: Iterable[Entry]) -> Iterable[Entry]:
         """The selected entries, with the folders above them and the logs of their databases."""
@@ -90,7 +131,7 @@ class Selection:
         return inside or not self.paths or bool(self._patterns.patterns)
 
     def missing(self) -> list[str]:
-        """The requested texts that have matched no entry so far."""
+        """The paths and patterns, as the user gave them, that have matched no entry so far."""
         matched = set(self._patterns.patterns).difference(self._patterns.unmatched)
         return [
             text
@@ -112,8 +153,16 @@ def _comparable(path: EntryPath) -> str:
     return comparable(b"/".join(path))
 
 
+def _spellings(name: bytes) -> set[bytes]:
+    composed = comparable(name)
+    return {name, os.fsencode(composed), os.fsencode(unicodedata.normalize("NFD", composed))}
+
+
 def _similar(wanted: str, entries: Iterable[Entry]) -> list[str]:
-    """The most similar paths; those with the same last component come first."""
+    """Return the paths in the backup that most resemble `wanted`, to suggest them to the user.
+
+    Those with the same last component come first.
+    """
     last = wanted.rstrip("/").rpartition("/")[2]
     matcher = difflib.SequenceMatcher(b=wanted, autojunk=False)
 

@@ -80,18 +80,17 @@ def staging_names(target: int) -> list[str]:
 
 
 class Staging:
-    """One staging folder, open and locked.
+    """The hidden folder in which a restore collects its files, open and locked.
 
     Attributes:
-        ticket: None if the folder has no readable ticket.
+        ticket: which backup, and which part of it, is restored; None if that is unreadable.
         created: how many folders at the end of the target's path the first call created.
         request: how the first call selected the backup.
         resumed: the folder existed before this call.
-
     """
 
     def __init__(self, target: int, name: str, folder: int, *, resumed: bool) -> None:
-        """Use `create` or `open`."""
+        """Read which restore an open staging folder belongs to. Use `create` or `open` instead."""
         self._target = target
         self._folder = folder
         self.name = name
@@ -105,13 +104,12 @@ class Staging:
 
     @classmethod
     def create(cls, target: int, ticket: Ticket, created: int, request: Selector) -> Staging:
-        """Create the folder and write the ticket.
+        """Create the staging folder, and save in it `ticket`, which says what is being restored.
 
         Raises:
             TargetRefused: no permission.
             NoSpace: no space.
             InUse: another call is restoring the same backup here.
-
         """
         try:
             os.mkdir(ticket.name, 0o700, dir_fd=target)
@@ -175,12 +173,11 @@ class Staging:
     def remove(self) -> None:
         """Remove the folder with its contents.
 
-        The ticket is removed first, so that no call resumes with half a tree; `done` is removed
-        last.
+        The file `ticket`, which identifies the restore, is removed first, so that no call resumes
+        with half of the files. The file `done`, which marks a finished restore, is removed last.
 
         Raises:
             TargetRefused: the system does not allow it.
-
         """
         try:
             with contextlib.suppress(FileNotFoundError):
@@ -209,7 +206,7 @@ class Staging:
 
     @contextlib.contextmanager
     def tree(self) -> Iterator[int]:
-        """The descriptor of `tree`, created if it does not exist."""
+        """Open the subfolder `tree`, which holds the restored files, and create it if necessary."""
         with contextlib.suppress(FileExistsError):
             os.mkdir("tree", 0o700, dir_fd=self._folder)
         with open_folder(self._folder, (b"tree",)) as tree:
@@ -220,12 +217,12 @@ class Staging:
         return all(name in _NAMES for name in os.listdir(self._folder))  # noqa: PTH208
 
     def is_unused(self) -> bool:
-        """Whether there is nothing in the tree that a later call could use."""
+        """Whether the folder holds no restored file that a later call could use."""
         with self.tree() as tree:
             return not os.listdir(tree)  # noqa: PTH208 - of a descriptor
 
     def walk(self, top: _Path = ()) -> Iterator[os.stat_result]:
-        """The status of everything below a folder of the tree."""
+        """Yield the file status of everything below the staged folder `top`."""
         waiting = [top]
         with self.tree() as tree:
             while waiting:
@@ -237,7 +234,7 @@ class Staging:
                             waiting.append((*path, os.fsencode(entry.name)))
 
     def remaining(self, paths: Iterable[_Path]) -> Iterator[os.stat_result]:
-        """The status of these entries of the tree and of their contents, as far as it is known."""
+        """Yield the file status of these staged entries and their contents, skipping errors."""
         with self.tree() as tree:
             for path in paths:
                 with contextlib.suppress(OSError), open_folder(tree, path[:-1]) as folder:
@@ -259,9 +256,9 @@ class Staging:
             raise TargetRefused(message) from error
 
     def folds(self) -> Iterator[Callable[[str], str]]:
-        """The functions that this disk applies to names before it compares them.
+        """Yield the normalisations, such as case folding, that this disk applies to compare names.
 
-        If there is one, an existing file in the tree may be another file of the backup.
+        If there is any, two different names in the backup may refer to the same file on this disk.
         """
         for pair, fold in _FOLDS.items():
             with contextlib.suppress(OSError):  # some disks hold only ASCII names
@@ -281,21 +278,20 @@ class Staging:
     # ------------------------------------------------------------ moves
 
     def moving(self) -> Totals | None:
-        """What is being moved to the target; None before the tree is complete."""
+        """Return the restore's saved totals if its files are moving to the target, else None."""
         log = self._log("moves")
         return log[0] if log else None
 
     def done(self) -> Totals | None:
-        """What was moved to the target; None before everything is there."""
+        """Return the restore's saved totals if all its files are in the target, else None."""
         log = self._log("done")
         return log[0] if log else None
 
     def begin_moves(self, totals: Totals) -> None:
-        """Record that the tree is complete and on the disk.
+        """Record that all files are staged and on the disk, so that they may move to the target.
 
         Raises:
             OSError: the disk failed.
-
         """
         self._write("moves", frame(msgspec.msgpack.encode(totals)))
 
@@ -333,8 +329,8 @@ class Staging:
     def _moves_folders(self) -> bool:
         """Whether the disk can be trusted to rename a folder.
 
-        Drivers without any exclusive move often only imitate that: `rclone mount` stops half way
-        while it uploads, and fusefat loses the folder's files.
+        File systems that have neither exclusive renames nor hard links often only emulate it:
+        `rclone mount` stops half way while it uploads, and fusefat loses the folder's files.
         """
         self._remove_probes()
         os.close(self._open_file("probe", _FILE))
@@ -351,7 +347,10 @@ class Staging:
     def set_final_modes(
         self, totals: Totals, remade: Collection[_Path], differences: Differences
     ) -> None:
-        """Give the moved folders the modes that would have prevented their moves."""
+        """Set the final modes of the moved folders.
+
+        A mode such as read-only is set last, because it would have prevented the move.
+        """
         with self.tree() as tree:
             for path, mode in reversed(totals.final_modes):
                 # Folders that existed in the target were not moved, and keep their own mode.
@@ -360,11 +359,10 @@ class Staging:
                     differences.add(Difference.MODE_NOT_RESTORED, path)
 
     def finish(self, totals: Totals) -> None:
-        """Record that everything is done, with this result.
+        """Record that all files are in the target, together with the restore's totals.
 
         Raises:
             OSError: the system does not allow it.
-
         """
         sync_disk(self._target)
         if totals == self.moving():
@@ -424,7 +422,10 @@ class Staging:
 
 
 def _is_private(status: os.stat_result, target: int) -> bool:
-    """Whether we own it and nobody else can write to it, as far as the disk can express that."""
+    """Whether the folder with this status is ours, and nobody else can write to it.
+
+    On a disk that stores no owners or modes, it is enough that a new file gets the same owner.
+    """
     if status.st_uid == os.geteuid() and not status.st_mode & 0o022:
         return True
     # On exFAT, the mount's options decide the owner and the mode. A new file shows that.

@@ -26,7 +26,9 @@ FORMAT: Final = 1
 
 
 class Ticket(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What is restored; a later call with an equal ticket can resume.
+    """Identifies a backup and the part of it that is restored.
+
+    A later call with an equal ticket can resume the restore.
 
     Attributes:
         folder: the key's folder in the storage.
@@ -47,12 +49,12 @@ class Ticket(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
 
     @classmethod
     def of(cls, backup: StoredBackup, wanted: Selection) -> Ticket:
-        """The ticket for this part of a backup."""
+        """Return the ticket that identifies a restore of the `wanted` paths from this backup."""
         folder, backup_id = backup.name.partition("/")[0], backup.manifest.backup_id
         return cls(folder, backup.generation, backup_id, wanted.paths, FORMAT, wanted.exclude)
 
     def is_of(self, keys: Iterable[Keys]) -> bool:
-        """Whether one of the keys opens its backup."""
+        """Whether the backup that is being restored was made under one of these keys."""
         return any(self.folder in {each.folder, each.folder_v1} for each in keys)
 
     @property
@@ -62,7 +64,7 @@ class Ticket(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
 
 
 class Totals(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What the moves restore, and what remains to do after them.
+    """The counts and the result of a restore, saved before its files are moved to the target.
 
     Attributes:
         ticket: identifies this restore.
@@ -70,9 +72,8 @@ class Totals(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
         folders: number of folders.
         bytes: the total size of all files.
         final_modes: path and mode of folders whose mode would prevent the moves, deepest last.
-        request: how the call that completed the tree selected the backup.
+        request: how the call that finished the download selected the backup.
         existing, device, created_s, finished, notices, lost, damaged: as in `Restored`.
-
     """
 
     ticket: Ticket
@@ -93,7 +94,13 @@ class Totals(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
 
 
 class TicketFile(Struct, frozen=True, forbid_unknown_fields=True):
-    """The file `ticket`; see `Staging` for the fields."""
+    """The content of the file `ticket` in a staging folder.
+
+    Attributes:
+        ticket: which backup, and which part of it, is restored.
+        created: how many folders at the end of the target's path the first call created.
+        request: how the first call selected the backup.
+    """
 
     ticket: Ticket
     created: int = msgspec.field(name="made")

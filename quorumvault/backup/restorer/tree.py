@@ -29,14 +29,15 @@ _NO_SYMLINKS: Final = frozenset(
 
 
 class Tree:
-    """The staging tree. Methods that take a `parent` descriptor may raise OSError.
+    """Creates files, folders and symlinks in the hidden folder where a restore collects them.
+
+    Methods that take a `parent` descriptor may raise OSError.
 
     Attributes:
         descriptor: its open top folder.
         resumed: it may contain entries of an earlier call.
         links: each hard link that was made, and the file whose content it shares.
         no_symlinks: the symlinks that were not made, because the disk has none.
-
     """
 
     def __init__(self, descriptor: int, differences: Differences, *, resumed: bool) -> None:
@@ -73,7 +74,7 @@ class Tree:
                     raise errors[stays]
 
     def add_folder(self, parent: int, folder: Folder) -> None:
-        """Create a folder; `finish_folders` completes it."""
+        """Create a folder; `finish_folders` sets its metadata later."""
         try:
             os.mkdir(folder.path[-1], 0o700, dir_fd=parent)
         except FileExistsError:
@@ -85,7 +86,10 @@ class Tree:
             self._folders.append(folder)
 
     def finish_folders(self, merged: Container[EntryPath]) -> None:
-        """Set the metadata of the staged folders; differences in `merged` ones are ignored."""
+        """Set the owner, attributes, mode and time of the restored folders.
+
+        Metadata that is not kept goes unreported for `merged` folders, which exist in the target.
+        """
         unreported = Metadata(None, Differences())
         for folder in reversed(self._folders):
             metadata = unreported if folder.path in merged else self._metadata
@@ -109,7 +113,10 @@ class Tree:
             self._metadata.apply_to_symlink(parent, link)
 
     def add_hard_link(self, parent: int, file: File) -> bool:
-        """Link a file to an earlier one of its group; if False, call `add_file` next."""
+        """Create a file as a hard link, if it was linked to a file that is already restored.
+
+        Returns False if no link was made. The caller must then call `add_file`.
+        """
         group = file.link_group
         if group is None or (first := self._linked.setdefault(group, file.path)) == file.path:
             return False
@@ -149,7 +156,7 @@ class Tree:
         return left
 
     def open_file(self, parent: int, file: File, *, new: bool) -> int:
-        """Open a file; `new` if this call has not created it yet."""
+        """Open a file to write its content; set `new` if this restore has not created it yet."""
         name = file.path[-1]
         if not self.resumed:
             return os.open(name, _FILE | os.O_EXCL if new else _FILE, 0o600, dir_fd=parent)

@@ -96,11 +96,14 @@ class _Refusal(msgspec.Struct):
 
 
 class Api:
-    """One user's Drive. Except in `send` and `written`, every failure is a `StorageError`."""
+    """A client for one user's Google Drive.
+
+    Except in `send` and `written`, every failure is a `StorageError`.
+    """
 
     def __init__(self, location: StorageUrl, retries: RetryPolicy) -> None:
         self.safe_url = location.safe_url
-        self.calls = Calls(location, retries, None, atomic=True)
+        self.calls = Calls(location, retries, atomic=True)
         self._redact = location.redact
         self._settings = read_settings(location)
         self._transport = Transport(retries.call_s)
@@ -128,8 +131,9 @@ class Api:
     def children(self, folder_ids: Sequence[str], name: str, *, only_folders: bool) -> list[File]:
         """List the children of folders, including those in the trash.
 
-        A search in several folders may leave some of them out and still call itself complete
-        (https://github.com/rclone/rclone/issues/9810). So a folder that seems empty is asked alone.
+        A search in several folders may leave some of them out although Drive reports it as complete
+        (https://github.com/rclone/rclone/issues/9810). So a folder that seems empty is listed again
+        on its own.
         """
         search = " or ".join(f"'{each}' in parents" for each in folder_ids)
         if only_folders:
@@ -196,7 +200,11 @@ class Api:
         return self._url(path, fields=FIELDS, supportsAllDrives="true", **query)
 
     def written(self, file_id: str, response: Response) -> File:
-        """The file that a request wrote, or that its earlier attempt did (409)."""
+        """Return the file that a request has written.
+
+        Status 409 means that an earlier attempt has already written the file, so it is fetched by
+        id.
+        """
         if response.status == 409:
             response = self.send("GET", self.file_url(f"{FILES}/{file_id}"), {})
         return response.parse(File)

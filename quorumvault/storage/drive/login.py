@@ -57,7 +57,7 @@ class Login:
         self._read()
 
     def token(self, refused: str = "") -> str:
-        """The current token; a new one if the current one is `refused`."""
+        """Return the access token, after renewing it if it is the one that Drive `refused`."""
         with self._lock:
             if self._token == refused:
                 given = self._read()  # the app may have replaced the file

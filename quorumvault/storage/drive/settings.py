@@ -18,7 +18,10 @@ FileId = Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z0-9_-]{1,256}\Z")]
 
 
 class Settings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The options; docs/backup/storage.md describes them."""
+    """The credentials of a Google Drive storage, and the place in Drive where its path begins.
+
+    docs/backup/storage.md describes each option.
+    """
 
     credentials: str | dict[str, object] = ""
     credentials_file: str = ""

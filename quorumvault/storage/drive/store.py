@@ -50,7 +50,7 @@ class DriveStore:
         yield from {name: int(file.size) for _, file, name in entries if file.is_object}.items()
 
     def entries(self, folder: str) -> list[tuple[str, bool, int]]:
-        """Name, whether it is a folder, and size of all that a folder contains."""
+        """List (name, is_folder, size) for each entry of a folder."""
         entries = self._entries((each, folder) for each in self._tree.folders(folder, set()))
         return [(name, file.is_folder, int(file.size)) for _, file, name in entries]
 
@@ -145,9 +145,9 @@ class DriveStore:
 
     def _put(self, name: str, upload: Upload) -> None:
         folder = name.rpartition("/")[0]
-        for turn in range(FOLDER_TRIES):
+        for tries in range(FOLDER_TRIES):
             with contextlib.suppress(NotThere):  # the file or a folder was removed meanwhile
-                target = self._tree.folder_to_write(folder, check=turn > 0)
+                target = self._tree.folder_to_write(folder, check=tries > 0)
                 copies = self._copies(name, self._tree.folders(folder, None), ask=True)
                 for parent, file in copies:
                     self._tree.written(parent, upload.replace(file.id))

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from quorumvault.storage.traffic import limit_unsent
+from quorumvault.storage.time_limits import limit_unsent
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -4,7 +4,7 @@
   merged or removed for that reason, because its device may be writing into it.
 - A name is found by listing its folder. Drive's index of names is known to lag behind that.
 - Every id seen is remembered. One that a later listing lacks is asked for by id, so nothing that
-  this device has stored or seen is hidden by a late listing.
+  this device has stored or seen is hidden by an outdated listing.
 - What is remembered or listed is a hint. Only `current` tells that a file exists.
 """
 

@@ -45,7 +45,7 @@ class Upload:
         self._size = size
 
     def create(self, parent_id: str) -> File:
-        """Store it as a new file; NotThere if the folder was deleted."""
+        """Upload the content as a new file; raises NotThere if the parent folder was deleted."""
         file_id = self._api.new_id(self._name)
         metadata = {"id": file_id, "name": self._name.rpartition("/")[2], "parents": [parent_id]}
         return self._store("POST", f"/upload{FILES}", file_id, msgspec.json.encode(metadata))
@@ -118,7 +118,11 @@ class Upload:
     def _send_part(
         self, session: str, file_id: str, start: int, done: set[int]
     ) -> File | int | None:
-        """The complete file, or how many bytes Drive has now; None if the session has ended."""
+        """Upload the next part of a resumable upload.
+
+        Returns the file if it is complete, and otherwise how many bytes Drive has received. Returns
+        None if the upload session has ended.
+        """
         end = min(start + PART_BYTES, self._size)
         part = self._read(start, end)
         tried = False
@@ -149,5 +153,5 @@ class Upload:
 
 
 def _done(method: str) -> set[int]:
-    """The error statuses that mean: an earlier attempt has created the file."""
+    """The HTTP error statuses which mean that an earlier attempt has already created the file."""
     return {409} if method == "POST" else set()

@@ -94,7 +94,7 @@ fn argon2id_memory() -> Result<Vec<Block>, argon2::Error> {
     let mut memory = Vec::new();
     memory
         .try_reserve_exact(blocks)
-        .map_err(|_| argon2::Error::MemoryTooMuch)?;
+        .map_err(|_| argon2::Error::OutOfMemory)?;
     memory.resize(blocks, Block::default());
     Ok(memory)
 }

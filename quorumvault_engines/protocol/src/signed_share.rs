@@ -72,7 +72,7 @@ pub fn flaw(
     let seat = binding.seat;
     let Some((proven, signature)) = signed else {
         return Some(format!(
-            "gave no signed share for seat {seat}; upgrade that node to release 0.4.0 or later"
+            "gave no signed share for seat {seat}; tell the operator"
         ));
     };
     let key = keys.get(usize::from(seat).wrapping_sub(1));

@@ -179,7 +179,7 @@ pub fn check_snapshot(message: &Message) -> Result<(), String> {
 pub fn check_members(voters: &[u64], learners: &[u64]) -> Result<(), String> {
     let mut ids: Vec<u64> = voters.iter().chain(learners).copied().collect();
     ids.sort_unstable();
-    if ids.first() == Some(&0) || ids.windows(2).any(|pair| pair[0] == pair[1]) {
+    if ids.first() == Some(&0) || ids.array_windows().any(|[one, next]| one == next) {
         return Err(format!(
             "voters {voters:?} and learners {learners:?} repeat a node or name 0"
         ));

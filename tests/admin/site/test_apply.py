@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from node import withdrawals
 from node.monitoring.verdict import Silent
 from quorumvault_admin.errors import AdminError, ConflictError, DegradedError, NoQuorumError
 from quorumvault_admin.site import debian, hand_out, installed, requests, site_file
@@ -328,6 +329,23 @@ def test_a_node_that_has_lost_its_data_does_not_begin_again(machine):
         refused(machine, "has run here", file, force=True)
     replace_node(1)
     assert machine.apply(file_of(1, 2)) == TASKS["replace"]
+
+
+@pytest.mark.parametrize("machine", [compose_host, debian_host], indirect=True)
+@pytest.mark.parametrize("renew", [lambda: replace_node(1), restore_vault], ids=["new", "restored"])
+def test_a_new_node_gets_the_withdrawals_with_its_site_file(machine, renew):
+    withdrawals.add(VAULT, {"ada": 5})
+    assert hand_out.write(VAULT) == []
+    renew()
+    options = {"backups": "s3://backups/vault"} if renew is restore_vault else {}
+    machine.apply(file_of(1, 2), package=Path("spare/seat-1.package"), **options)
+    assert withdrawals.read(machine.host.node_layout().home) == {"ada": 5}
+
+
+def test_the_site_files_of_other_machines_stay_readable_for_the_last_release():
+    withdrawals.add(VAULT, {"ada": 5})
+    replace_node(1)
+    assert [seat for seat in range(6) if '"withdrawn"' in file_of(seat, 2).read_text()] == [1]
 
 
 def test_a_key_arrives_although_the_node_has_meanwhile_learnt_of_a_replacement(machine):

@@ -52,6 +52,7 @@ def other_values(file, foreign):
     found["connection"].append(replace(file.connection, nfd_guess=not file.connection.nfd_guess))
     found["tables"] += [[], rest, [table | {"any_device": True}, *rest]]
     found["certificate"].append("")
+    found["withdrawn"].append({"operator": 1})
     found["signer"].append(b"")
     found["signature"].append(b"")
     return {

@@ -1,7 +1,10 @@
 """No machine serves a tenant with other settings than the vault's."""
 
+import json
+import re
 import shutil
 import tomllib
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -15,6 +18,7 @@ from quorumvault_admin.site import hand_out, site_file, tenant_tables
 from quorumvault_admin.site.apply import Apply, Options
 from quorumvault_engines.inputs.keys import read_private_key, read_public_key
 from tests.support.deploy.site_folders import (
+    CA_KEY,
     VAULT,
     command,
     compose_host,
@@ -45,6 +49,7 @@ integer_account = true
 scope_claim = "roles"
 restore_scope = "restore"
 manage_scope = "manage"
+allow_undo = true
 device_claim = "phone"
 max_token_bytes = 2048
 max_lifetime_s = 600
@@ -109,8 +114,7 @@ def without_tables():
     """A coordinator as release 0.5.0 has left it. Returns the tables that it lacks."""
     tables, first = SOURCE.read_text(), site_file.read(file_of(1))
     SOURCE.unlink()
-    fields = {name: getattr(first, name) for name in first.__struct_fields__[:-3]}
-    file_of(1).write_bytes(site_file.encode(site_file.SiteFile(**fields)))
+    file_of(1).write_bytes(site_file.encode(replace(first, tables=[], signer=b"", signature=b"")))
     return tables
 
 
@@ -143,6 +147,57 @@ def test_site_files_names_a_tenant_that_lacks_a_limit(limits):
     assert code == 0
     assert ("do not give 'my-app' both sign-in limits" in said) == (limits != LIMITS)
     assert ("sign-in limits" in said) == (limits != LIMITS)
+
+
+def add_tenant(limits=""):
+    SOURCE.write_text(
+        f'{SOURCE.read_text()}\n[[tenants]]\niss = "shop"\nalg = "EdDSA"\n{KEY}{limits}'
+    )
+
+
+def forget_the_tenants():
+    """Release 0.10.0 does not record them."""
+    record = json.loads((VAULT / hand_out.RECORD_NAME).read_text())
+    del record["tenants"]
+    (VAULT / hand_out.RECORD_NAME).write_text(json.dumps(record))
+
+
+@pytest.mark.parametrize("forget", [lambda: shutil.rmtree("sites"), forget_the_tenants])
+@pytest.mark.parametrize("limits", ["", *LIMITS.splitlines(keepends=True)])
+def test_a_new_tenant_without_both_limits_needs_an_option_once(limits, forget):
+    forget()
+    add_tenant(limits)
+    before = files()
+    code, said = command("site", "files", VAULT)
+    assert (code, files()) == (2, before)
+    assert "do not give 'shop' both sign-in limits" in said
+    option = re.search(r"--allow\S+", said)[0]
+    assert [command("site", "files", VAULT, *each)[0] for each in ([option], [])] == [0, 0]
+
+
+def test_a_new_tenant_with_both_limits_needs_no_option():
+    add_tenant(LIMITS)
+    assert command("site", "files", VAULT)[0] == 0
+
+
+def test_no_tenant_is_new_in_a_rebuilt_cluster_directory():
+    add_tenant()
+    (VAULT / hand_out.RECORD_NAME).unlink()
+    code, said = command("site", "files", VAULT)
+    assert (code, "do not give 'my-app', 'shop' both" in said) == (0, True)
+
+
+def test_a_renewal_that_hands_out_a_tenant_without_limits_says_so():
+    add_tenant()
+    code, said = command("certs", "renew", VAULT, "--node=1", f"--authority-key={CA_KEY}")
+    assert (code, "'shop' both sign-in limits" in said) == (0, True)
+
+
+@new_nodes
+def test_a_replacement_and_a_restore_refuse_no_tenant(task):
+    add_tenant()
+    task()
+    assert "shop" in tenant_tables.names(site_file.read(newest()).tables)
 
 
 @pytest.mark.slow
@@ -257,6 +312,21 @@ def test_a_new_machine_is_told_of_the_settings_that_do_not_travel(machine, task,
     assert not warns(file_of(1))
     task()
     assert warns(newest())
+
+
+@pytest.mark.parametrize("order", list(permutations(range(4))))
+def test_each_comment_stays_above_its_table_when_the_tenants_are_replaced(tmp_path, order):
+    own = [
+        "# First.\n[[sinks]]\nn = 1\n",
+        "# Second.\n[[sinks]]\nn = 2\n",
+        "# Loud.\n[log]\nn = 3\n",
+    ]
+    parts = [[*own, '[[tenants]]\niss = "a"\n'][place] for place in order]
+    (path := tmp_path / "node.toml").write_text("".join([*parts, '[[tenants]]\niss = "b"\n']))
+    new = tenant_tables.implied(("é\x7f\x1b", "probe"))
+    path.write_bytes(tenant_tables.replaced(path, new, are_shared=True))
+    assert tenant_tables.read(path) == new
+    assert path.read_text().startswith("".join(each for each in parts if each in own))
 
 
 def test_tables_that_cannot_be_cut_out_of_node_toml_are_refused(machine):

@@ -29,14 +29,17 @@ def said(phone, *arguments):
 
 def test_yes_leaves_the_key_in_the_vault_and_says_how_to_delete_it(phone):
     told = said(phone, "disable", "--delete-copies", "--yes")
-    assert "Deleted: the key on this device, 4 objects in the storage" in told
+    assert "Deleted: the key on this device, 1 object in the storage" in told
+    assert "If no other device uses this storage, delete these folders there: qv2-" in told
     assert "The vault's key was not deleted." in told
     assert "`quorumvault record delete` with the vault's options" in told
     assert phone.served.vault.active is not None
 
 
 def test_one_command_erases_everything(phone):
-    told = said(phone, "disable", "--delete-copies", "--delete-vault-key", "--yes")
+    told = said(
+        phone, "disable", "--delete-copies", "--no-other-device", "--delete-vault-key", "--yes"
+    )
     assert CONSEQUENCE in told
     assert "the key on this device, the key in the vault, 4 objects in the storage" in told
     assert (phone.served.vault.active, [*phone.storage.glob("qv*")]) == (None, [])
@@ -59,7 +62,7 @@ def test_a_terminal_asks_before_the_last_copy_of_the_key_is_deleted(phone, answe
     phone.served.vault.serve(1, "DELETE", f"/v1/record?era={phone.served.vault.era}", None)
     with Terminal("backup", "disable", "--keep-copies", columns=200) as screen:
         screen.expect("The vault no longer has the key")
-        screen.expect(CONSEQUENCE)
+        screen.expect("may have the last copy")
         screen.expect("Give up the key all the same? [y/N]")
         screen.type(answer)
         if answer:
@@ -67,6 +70,19 @@ def test_a_terminal_asks_before_the_last_copy_of_the_key_is_deleted(phone, answe
             screen.type("y")
         assert screen.end() == (0 if answer else Exit.CANCELLED)
     assert phone.ok("status")["mode"] == ("off" if answer else "password")
+
+
+@pytest.mark.parametrize("answer", ["", "y"])
+def test_a_terminal_asks_before_data_is_deleted_that_another_device_could_use(shell, answer):
+    shell.with_digits()
+    shell.ok("create", str(shell.files))
+    with Terminal("backup", "disable", "--delete-copies", columns=200) as screen:
+        screen.expect("the only device that backs up to this storage? [y/N]")
+        screen.type(answer)
+        screen.expect("delete the key from this device? [y/N]")
+        screen.type("y")
+        assert screen.end() == 0
+    assert any(shell.storage.glob("qv*/chunks/*/*")) is (answer == "")
 
 
 @pytest.mark.parametrize(("way_on", "backups"), [(("recover",), 2), (("enable", "--replace"), 1)])

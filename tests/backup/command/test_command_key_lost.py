@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import get_args
+import re
+import time
 
 import pytest
 
+from chaos.conformance.vault import HonestVault
 from quorumvault.backup.key import lock_state
+from quorumvault.backup.key.lock_state import Reply
 from quorumvault_cli.exits import Exit
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD
 from tests.support.sdk.client import restore
@@ -14,8 +17,18 @@ from tests.support.sdk.client import restore
 pytestmark = pytest.mark.slow
 
 SECRET = ("--account", "alice", "--password-file", "-")
-CHANGES = ("replaced", "moved")
-"""After these answers, the vault has this device's key or another one."""
+REPAIRS = {
+    "held": [],
+    "move-due": ["recover"],
+    "gone": ["change-password", "switch --key"],
+    "exhausted": ["change-password", "switch --key"],
+    "reverted": ["recover", "change-password", "switch --key"],
+    "replaced": ["recover", "change-password --replace"],
+    "moved": ["recover", "change-password --replace"],
+    "other-account": ["change-password --new-account"],
+}
+"""The commands that the warning about each answer names."""
+SAFE = ("held", "move-due")
 
 
 @pytest.fixture
@@ -61,6 +74,10 @@ def said(result):
     return " ".join(result.output.split())
 
 
+def commands(text):
+    return re.findall(r"`quorumvault backup ([^`]*)`", text)
+
+
 LOSSES = {
     "gone": delete_record,
     "exhausted": use_all_guesses,
@@ -88,16 +105,12 @@ def test_create_stores_the_backup_and_fails_until_the_key_is_in_the_vault_again(
     assert (phone.folder / "back/Photos/new.jpg").read_bytes() == b"new"
 
 
-@pytest.mark.parametrize("code", get_args(lock_state.Answer))
-def test_only_a_lost_key_fails_and_every_warning_names_its_repair_once(phone, code):
-    phone.monkeypatch.setattr(lock_state, "judge", lambda *_: code)
+@pytest.mark.parametrize("code", REPAIRS)
+def test_only_a_key_at_risk_fails_and_every_warning_names_its_repair_once(phone, code):
+    phone.monkeypatch.setattr(lock_state, "judge", lambda *_: Reply(code))
     result = phone.run("create", text=True)
-    text = said(result)
-    assert (result.exception is not None) == (code in LOSSES)
-    assert ("Backup 2 is complete" in text) == (code not in LOSSES)
-    assert text.count("`quorumvault backup change-password`") == (code in LOSSES)
-    assert text.count("`quorumvault backup switch --key`") == (code == "gone")
-    assert text.count("`quorumvault backup recover`") == (code not in {"held", "gone", "exhausted"})
+    assert (result.exception is None) == ("Backup 2 is complete" in said(result)) == (code in SAFE)
+    assert commands(said(result)) == REPAIRS[code]
 
 
 def test_a_device_can_follow_another_one_that_has_switched_to_digits(phone):
@@ -125,9 +138,9 @@ def test_a_device_with_a_replaced_key_is_sent_to_the_new_key(phone):
     assert phone.ok("create")["lock"] is None
 
 
-def test_a_password_that_another_device_has_changed_is_only_a_warning(phone):
+def test_a_password_that_another_device_has_changed_is_no_failure(phone):
     on_tablet(phone, "change-password --password-file -")
-    assert phone.ok("create")["lock"]["code"] == "replaced"
+    assert phone.ok("create")["lock"]["code"] == "held"
     assert phone.ok("status")["last_run"]["outcome"] == "complete"
 
 
@@ -141,10 +154,28 @@ def test_a_repair_on_one_device_ends_the_failures_of_the_others(phone):
     assert "code" not in phone.ok("create")
 
 
-def test_an_outage_of_the_vault_is_only_a_warning(phone):
+def test_an_outage_of_the_vault_is_only_a_warning_for_30_days(phone):
     stop_vault(phone)
-    assert phone.ok("create")["lock"]["code"] == "unknown"
+    result = phone.run("create", text=True)
+    assert result.exception is None
+    assert "backups count as failed from 20" in said(result)
+    assert "--token-command" in said(result)
     assert phone.ok("status")["last_run"]["outcome"] == "complete"
+    clock = time.time
+    phone.monkeypatch.setattr(time, "time", lambda: clock() + 31 * 86_400)
+    exit_code, made = phone.fails("create")
+    assert (exit_code, made["code"], made["generation"]) == (Exit.PARTIAL, "key-not-in-vault", 3)
+
+
+@pytest.mark.parametrize("account", [(), ("--account", "alicia")])
+def test_the_key_is_stored_under_a_new_account_id(phone, account):
+    phone.served.vault = HonestVault(key_seed=phone.served.vault.key_seed)
+    exit_code, made = phone.fails("create")
+    assert (exit_code, made["lock"]["code"]) == (Exit.PARTIAL, "other-account")
+    change = ("change-password", *account, "--password-file", "-")
+    assert "change-password --new-account" in phone.fails(*change, typed=PASSWORD)[1]["message"]
+    phone.ok(*change, "--new-account", typed=PASSWORD)
+    assert phone.ok("create")["lock"]["safety"] == "safe"
 
 
 def test_an_outage_does_not_hide_a_loss_that_the_vault_has_reported(phone):
@@ -153,7 +184,7 @@ def test_an_outage_does_not_hide_a_loss_that_the_vault_has_reported(phone):
     stop_vault(phone)
     result = phone.run("create", text=True)
     assert result.exception.exit_code == Exit.PARTIAL
-    assert "The vault did not answer this time (" in said(result)
+    assert "has not said whether it still has the key since 20" in said(result)
 
 
 def test_a_partial_backup_does_not_hide_a_lost_key(phone):
@@ -167,20 +198,19 @@ def test_a_partial_backup_does_not_hide_a_lost_key(phone):
     assert "partial: not everything could be read" in said(phone.run("status", text=True))
 
 
-@pytest.mark.parametrize("code", [*LOSSES, *CHANGES])
+@pytest.mark.parametrize("code", [each for each in REPAIRS if each not in SAFE])
 def test_yes_does_not_let_disable_delete_the_last_copy(phone, code):
-    phone.monkeypatch.setattr(lock_state, "judge", lambda *_: code)
+    phone.monkeypatch.setattr(lock_state, "judge", lambda *_: Reply(code))
     exit_code, told = phone.fails("disable", "--keep-copies", "--yes")
     assert (exit_code, phone.ok("status")["mode"]) == (Exit.CONFLICT, "password")
-    repair = "recover" if code in CHANGES else "change-password"
-    assert f"`quorumvault backup {repair}`" in told["message"]
-    assert "add --delete-vault-key" in told["message"]
-    phone.ok("disable", "--keep-copies", "--yes", "--delete-vault-key")
+    assert commands(told["message"]) == REPAIRS[code]
+    assert "add --give-up-key" in told["message"]
+    assert not phone.ok("disable", "--keep-copies", "--yes", "--give-up-key")["record_deleted"]
 
 
-@pytest.mark.parametrize("code", sorted({*get_args(lock_state.Answer)} - {*LOSSES, *CHANGES}))
+@pytest.mark.parametrize("code", SAFE)
 def test_disable_promises_no_password_while_the_vault_has_the_key(phone, code):
-    phone.monkeypatch.setattr(lock_state, "judge", lambda *_: code)
+    phone.monkeypatch.setattr(lock_state, "judge", lambda *_: Reply(code))
     text = said(phone.run("disable", "--keep-copies", "--yes", text=True))
     warnings, _, result = text.partition("Backups are off.")
     assert "last copy" not in warnings

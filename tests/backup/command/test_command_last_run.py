@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from quorumvault import connection
+from quorumvault import Vault, connection
 from quorumvault.backup import Backup
 from quorumvault.backup.errors import StorageDenied
 from quorumvault.errors import Denied
@@ -220,9 +220,22 @@ def test_a_nightly_backup_asks_the_vault_with_the_saved_command(signed_in, monke
     token = away.rename(signed_in.folder / "token").read_text()
     said = status(signed_in)
     assert "exit code 1" in said
-    assert "no backup has checked that since" in said
+    assert "has not said whether it still has the key since 20" in said
     profile = Path(signed_in.ok("status")["profile"])
     assert all(token not in each.read_text() for each in profile.glob("*.json"))
+
+
+def test_the_short_wait_for_the_vault_begins_after_the_command_has_run(signed_in, monkeypatch):
+    enable(signed_in, "--token-command", "get-token")
+    ask, runs = Vault.status, []
+
+    def count_runs(vault, **options):
+        runs.append(Path("runs").read_text().count("run"))
+        return ask(vault, **options)
+
+    monkeypatch.setattr(Vault, "status", count_runs)
+    assert signed_in.ok("create", "Photos")["lock"]["code"] == "held"
+    assert (runs, Path("runs").read_text().count("run")) == ([2], 2)
 
 
 def test_create_replaces_a_token_file_by_a_command(signed_in):
@@ -237,6 +250,14 @@ def test_create_replaces_a_token_file_by_a_command(signed_in):
     assert signed_in.fails("status", *both)[0] == Exit.USAGE
 
 
+def test_the_warning_says_why_the_saved_options_are_of_no_use(signed_in):
+    enable(signed_in, "--token-file", "token")
+    Path("token").write_text("a.b.c")
+    assert "does not hold a JWT" in signed_in.ok("create", "Photos")["lock"]["warning"]
+    exit_code, error = signed_in.fails("disable", "--keep-copies", "--delete-vault-key", "--yes")
+    assert (exit_code, error["code"]) == (Exit.USAGE, "usage")
+
+
 @needs_root
 def test_root_does_not_run_the_command_of_another_user(signed_in):
     enable(signed_in, "--token-command", "get-token")
@@ -244,6 +265,7 @@ def test_root_does_not_run_the_command_of_another_user(signed_in):
     Path("runs").unlink()
     assert "only for the owner" in signed_in.ok("create", "Photos")["lock"]["no_answer"]
     assert not Path("runs").exists()
+    assert signed_in.ok("create", "--token-command", "get-token")["lock"]["safety"] == "safe"
 
 
 def test_the_record_commands_take_a_token_command(signed_in):

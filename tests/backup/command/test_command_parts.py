@@ -24,7 +24,7 @@ from quorumvault_cli.backup import errors as command_errors
 from quorumvault_cli.backup import output, prompts, qr, saved_settings
 from quorumvault_cli.backup.saved_settings import Settings
 from quorumvault_cli.exits import Exit
-from quorumvault_cli.output import one_line
+from quorumvault_cli.output import one_line, strict_line
 from quorumvault_engines.text import size
 
 DIGITS = "0123 4567 89ab cdef\n" * 3 + "fedc ba98 7654 3210"
@@ -116,6 +116,11 @@ def test_json_output_has_the_fields_of_an_error(error, tells):
 
 def test_a_message_is_one_line_without_control_characters():
     assert one_line("a\nb\x1b[31mc\x07\udc80") == "a b?[31mc??"
+    assert one_line("a\u202eb\u202fc\u200d") == "a?b\u202fc\u200d"
+
+
+def test_a_line_about_an_account_also_marks_invisible_characters():
+    assert strict_line("ali\u200bce\n\x1b") == "ali?ce ?"
 
 
 # ---------------------------------------------------------------- what the profile keeps

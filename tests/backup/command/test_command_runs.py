@@ -39,7 +39,7 @@ def test_a_script_can_use_every_command_with_digits_and_json(shell):
     [listed, _] = shell.ok("list")["backups"]
     assert (listed["generation"], listed["files"], listed["bytes"]) == (2, 2, 3003)
     names = {each["path"] for each in shell.ok("list", "--files")["files"]}
-    assert names == {"Photos", "Photos/one.jpg", r"Photos/zwei \x1b[31m\x0a.jpg"}
+    assert names == {"Photos", "Photos/one.jpg", "Photos/zwei \x1b[31m\n.jpg"}
     assert shell.ok("verify")["files"] == 2
     status = shell.ok("status")
     assert (status["mode"], status["generation"], status["key_present"]) == ("digits", 2, True)
@@ -53,10 +53,29 @@ def test_a_script_can_use_every_command_with_digits_and_json(shell):
     assert shell.ok("restore", str(one), "--only", "Photos/one.jpg")["files"] == 1
     assert (one / "Photos" / "one.jpg").read_bytes() == (shell.files / "one.jpg").read_bytes()
     shell.device("phone-1")
-    ended = shell.ok("disable", "--delete-copies", "--yes")
+    ended = shell.ok("disable", "--delete-copies", "--no-other-device", "--yes")
     assert (ended["record_deleted"], ended["kept"]) == (False, [])
     assert ended["removed_objects"] == 7
     assert not [each for each in shell.storage.rglob("*") if each.is_file()]
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["9.41.07\u202fAM.png", "\u0645\u06cc\u200c\u0631\u0648\u0645", "\U0001f469\u200d\U0001f4bb"],
+    ids=["screenshot", "Persian", "emoji"],
+)
+def test_a_name_with_a_special_space_or_a_joiner_is_shown_as_it_is(shell, name):
+    shell.with_digits()
+    (shell.files / name).write_text("a picture")
+    (shell.files / "link").symlink_to(f"a\\{name}")
+    shell.ok("create", str(shell.files))
+    targets = {each["path"]: each["target"] for each in shell.ok("list", "--files")["files"]}
+    assert (targets[f"Photos/{name}"], targets["Photos/link"]) == ("", f"a\\{name}")
+    assert f"Photos/{name}\n" in shell.run("list", "--files", text=True).stdout
+    target = str(shell.folder / "new")
+    assert shell.ok("restore", target, "--only", f"Photos/{name}")["files"] == 1
+    refused = shell.run("restore", target, "--only", f"Photos/{name}", text=True)
+    assert name in str(refused.exception)
 
 
 def test_text_output_has_results_on_stdout_and_messages_on_stderr(shell):
@@ -222,6 +241,7 @@ def test_a_script_can_enable_change_and_switch_a_password(vault_shell):
         "switch", "--account", "alice", "--password-file", "-", typed=f"{PASSWORD}\n"
     )
     assert back["mode"] == "password"
+    stored = sorted([*stored, *vault_shell.storage.glob("*/registration")])
     assert sorted(vault_shell.storage.rglob("*")) == stored
     ended = vault_shell.ok("disable", "--keep-copies", "--yes")
     assert (ended["record_deleted"], ended["removed_objects"]) == (False, 0)
@@ -305,8 +325,7 @@ def test_create_needs_no_vault_and_says_since_when_the_lock_is_unknown(vault_she
     made = vault_shell.run("create", str(vault_shell.files), text=True)
     assert made.exception is None
     assert "Backup 1 is complete" in made.stderr
-    assert "did not say whether it still has the key (" in made.stderr
-    assert "it had it on 20" in made.stderr
+    assert "has not said whether it still has the key since 20" in made.stderr
 
 
 def test_no_quorum_exits_with_5(vault_shell):

@@ -7,9 +7,9 @@ import pytest
 from quorumvault.backup.operations.disable_plan import DisableFacts, plan_deletion
 
 
-def plan(*, delete=False, stored=True, others=False, written=True, lacks=False):
+def plan(*, delete=False, stored=True, others=False, written=True, lacks=False, alone=True):
     folders, devices = ("qv2-key",) * stored, ("tablet",) * others
-    return plan_deletion(DisableFacts(delete, folders, devices, written, lacks))
+    return plan_deletion(DisableFacts(delete, alone, folders, devices, written, lacks))
 
 
 @pytest.mark.parametrize(
@@ -31,6 +31,8 @@ def test_backups_go_only_on_request_and_folders_only_if_no_other_device_uses_the
     for lacks in (False, True):
         made = plan(delete=delete, stored=stored, others=others, lacks=lacks)
         assert (made.deletes_own_manifests, made.deletes_key_folders) == (manifests, folders)
+        made = plan(delete=delete, stored=stored, others=others, lacks=lacks, alone=False)
+        assert (made.deletes_own_manifests, made.deletes_key_folders) == (manifests, False)
         made = plan(delete=delete, stored=stored, others=others, written=False, lacks=lacks)
         assert (made.deletes_own_manifests, made.deletes_key_folders) == (False, False)
 
@@ -42,6 +44,8 @@ def test_backups_go_only_on_request_and_folders_only_if_no_other_device_uses_the
         ({"others": True}, ["other-devices"]),
         ({"lacks": True}, []),
         ({"delete": True}, []),
+        ({"alone": False}, []),
+        ({"delete": True, "alone": False}, ["other-devices"]),
         ({"written": False}, []),
         ({"delete": True, "written": False}, ["other-devices"]),
         ({"delete": True, "written": False, "stored": False}, []),

@@ -36,7 +36,7 @@ def killed_in(user, owner, method):
 
     with pytest.MonkeyPatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
         patch.setattr(owner, method, kill)
-        user.phone().disable(delete_copies=True, delete_vault_key=True)
+        user.phone().disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
 
 
 @scenario
@@ -176,7 +176,9 @@ def test_the_result_and_the_requests_are_as_recorded(
     with transcript.requests():
         try:
             erases = copies == "delete"
-            done = phone.disable(delete_copies=erases, delete_vault_key=erases, stop=user.stop)
+            done = phone.disable(
+                delete_copies=erases, no_other_device=True, delete_vault_key=erases, stop=user.stop
+            )
             transcript.note(f"=> record deleted: {done.record_deleted}, others: {done.others}")
             transcript.note(f"=> removed: {done.removed_objects}, kept: {done.kept}")
             for notice in done.notices:

@@ -44,7 +44,8 @@ def test_every_file_on_the_device_is_accessible_only_to_its_owner(tmp_path):
     assert stat.S_IMODE(folder.stat().st_mode) == 0o700
     files = {path.name: stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()}
     assert files.pop("cache") == 0o700
-    assert set(files) == {"series.json", "profile.json", "vault.json", "lock", "key.current"}
+    locks = {"lock", "vault.json.lock"}
+    assert set(files) == {"series.json", "profile.json", "vault.json", "key.current", *locks}
     assert set(files.values()) == {0o600}
 
 
@@ -245,7 +246,7 @@ def test_no_secret_is_in_any_file_log_or_error(tmp_path, caplog, capfd):
     (user.root / "phone" / "key.current").write_bytes(KEY)
     noting(phone.create, [user.data])
     noting(phone.switch_to_password, PASSWORD)
-    noting(phone.disable, delete_copies=True)
+    noting(phone.disable, delete_copies=True, no_other_device=True)
     told.append(repr(vars(phone)) + repr(Keys.of(KEY)))
     told.extend(record.getMessage() for record in caplog.records)
     told.extend(capfd.readouterr())

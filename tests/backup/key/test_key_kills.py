@@ -26,6 +26,7 @@ from tests.support.backup.phones import (
     PASSWORD,
     BackupUser,
     KillSwitch,
+    lose_vault_during_new_key,
     restored,
     whole,
 )
@@ -330,9 +331,7 @@ def test_an_older_copy_of_the_profile_does_not_abandon_the_valid_key(workdir, lo
     phone, copy = user.phone(), workdir / "copy"
     if lock == "password":
         by_password(user)
-        user.vault.down = {1, 2, 3, 4, 5}
-        with pytest.raises(vault_errors.Unavailable):
-            phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
+        lose_vault_during_new_key(user, phone)
         user.vault.down = set()
     else:
         by_digits(user)
@@ -389,12 +388,17 @@ def test_a_new_key_by_digits_never_leaves_a_backup_inaccessible(sampled_sweep):
 def test_an_interrupted_disable_is_finished_only_by_another_disable(sweep, delete_copies):
     ends = set()
     for user, step in sweep.each(
-        by_password, lambda phone: phone.disable(delete_copies=delete_copies, delete_vault_key=True)
+        by_password,
+        lambda phone: phone.disable(
+            delete_copies=delete_copies, no_other_device=True, delete_vault_key=True
+        ),
     ):
         after = user.phone().finish()
         ends.add((after.mode, after.disabling))
         if after.mode == "password":
-            user.phone().disable(delete_copies=delete_copies, delete_vault_key=True)
+            user.phone().disable(
+                delete_copies=delete_copies, no_other_device=True, delete_vault_key=True
+            )
         assert user.phone().status().unfinished is None, step
         assert (user.key(), user.next_key()) == (None, None), step
         assert user.vault.record.active is None, step
@@ -407,7 +411,10 @@ def test_an_interrupted_disable_is_finished_only_by_another_disable(sweep, delet
 def test_backups_continue_after_an_interrupted_disable_which_can_be_abandoned(sweep, delete_copies):
     kept = 0
     for user, step in sweep.each(
-        by_password, lambda phone: phone.disable(delete_copies=delete_copies, delete_vault_key=True)
+        by_password,
+        lambda phone: phone.disable(
+            delete_copies=delete_copies, no_other_device=True, delete_vault_key=True
+        ),
     ):
         if not user.phone().status().disabling or user.key() is None:
             continue
@@ -431,9 +438,11 @@ def with_a_tablet(user: BackupUser) -> Backup:
 
 def test_disable_never_costs_another_device_its_backup_or_its_password(sampled_sweep):
     for user, step in sampled_sweep.each(
-        with_a_tablet, lambda phone: phone.disable(delete_copies=True), least=5
+        with_a_tablet,
+        lambda phone: phone.disable(delete_copies=True, no_other_device=True),
+        least=5,
     ):
-        user.phone().disable(delete_copies=True)
+        user.phone().disable(delete_copies=True, no_other_device=True)
         assert [each.name for each in user.phone("tablet").devices()] == ["tablet"], step
         assert (user.key(), opens(user, PASSWORD)) == (None, [PASSWORD]), step
 
@@ -441,13 +450,9 @@ def test_disable_never_costs_another_device_its_backup_or_its_password(sampled_s
 def test_abandoning_a_disable_brings_back_the_unfinished_new_key(workdir):
     user = BackupUser(workdir)
     by_password(user)
-    user.vault.down = {1, 2, 3, 4, 5}
-    for call in (
-        lambda phone: phone.new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True),
-        lambda phone: phone.disable(delete_copies=True, delete_vault_key=True),
-    ):
-        with pytest.raises(vault_errors.Unavailable):
-            call(user.phone())
+    lose_vault_during_new_key(user, user.phone())
+    with pytest.raises(vault_errors.Unavailable):
+        user.phone().disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
     phone = user.phone()
     assert phone.status().disabling
     for call in (
@@ -471,7 +476,7 @@ def test_an_interrupted_enabling_can_be_disabled_and_leaves_nothing(sampled_swee
         if status.mode == "off" and status.unfinished is None:
             user.phone().finish()
         else:
-            user.phone().disable(delete_copies=True, delete_vault_key=True)
+            user.phone().disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
         assert (user.key(), user.next_key()) == (None, None), step
         assert user.vault.record is None or user.vault.record.active is None, step
 

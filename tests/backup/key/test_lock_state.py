@@ -42,7 +42,7 @@ def guessed_and_destroyed(user: BackupUser) -> None:
 
 
 def changed_elsewhere(user: BackupUser) -> None:
-    tablet = user.phone("tablet")
+    tablet = user.phone("tablet", storage=str(user.root / "other"))
     tablet.recover_with_password(PASSWORD)
     tablet.change_password(OTHER_PASSWORD)
 
@@ -70,7 +70,7 @@ def test_a_key_that_the_vault_no_longer_has_is_reported_with_the_next_step(user,
     # It is not forgotten while the vault is away.
     user.vault.down = {1, 2, 3, 4, 5}
     assert user.phone().status().lock.code == code
-    assert user.phone().status(ask_vault=True).lock.warning == lock.warning
+    assert user.phone().status(ask_vault=True).lock.warning.startswith(lock.warning)
 
 
 @pytest.mark.parametrize("how", ["gone", "exhausted", "destroyed"])
@@ -91,7 +91,7 @@ def test_an_unreachable_vault_keeps_the_time_of_its_last_answer(user, monkeypatc
     with monkeypatch.context() as patch:
         patch.setattr(time, "time", lambda: known_s + 90_000.0)
         lock = phone.create([user.data]).lock
-    assert (lock.code, lock.known_s, lock.warning) == ("unknown", known_s, None)
+    assert (lock.code, lock.known_s, lock.safety) == ("unknown", known_s, "unconfirmed")
     assert "cannot be reached" in lock.no_answer
     assert phone.status(ask_vault=True).lock == lock
 
@@ -107,6 +107,8 @@ def test_a_complete_backup_is_reported_even_if_the_vault_query_fails(user, broke
     made = phone.create([user.data])
     assert (made.generation, made.lock.code) == (2, "unknown")
     assert made.lock.no_answer == (None if broken == "no vault" else "RuntimeError")
+    cause = "the app has not passed `vault` to `Backup`" if broken == "no vault" else "RuntimeError"
+    assert f"({cause})" in made.lock.warning
 
 
 def test_the_vault_is_asked_only_about_a_key_with_a_password(user):

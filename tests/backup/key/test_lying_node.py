@@ -20,7 +20,9 @@ READS, LOGINS = ("GET /v1/record",), ("POST /v1/attempts",)
 DELETIONS = {
     "switch": lambda phone, _: not phone.confirm_digits(phone.switch_to_digits()).others,
     "disable": lambda phone, _: (
-        phone.disable(delete_copies=True, delete_vault_key=True).record_deleted
+        phone.disable(
+            delete_copies=True, no_other_device=True, delete_vault_key=True
+        ).record_deleted
     ),
 }
 WRITES = DELETIONS | {
@@ -130,7 +132,11 @@ def test_disabling_waits_only_once_for_a_second_status_that_does_not_come(user, 
         user.phone(name).recover_with_password(PASSWORD)
     user.phone(name).create([user.data])
     user.vault.interfere = lambda call, answer: answer() if call.node == 1 else None
-    assert user.phone(name).disable(delete_copies=True, delete_vault_key=True).record_deleted
+    assert (
+        user.phone(name)
+        .disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
+        .record_deleted
+    )
     assert caplog.text.count("No second data center has confirmed which key") == 1
 
 
@@ -147,7 +153,11 @@ def test_disabling_asks_again_if_deleting_the_copies_took_long(user, caplog, mon
     record = user.vault.record
     lie(user.vault, earlier, READS)
     silence_others_until_missed(user.vault, caplog)
-    assert not user.phone().disable(delete_copies=True, delete_vault_key=True).record_deleted
+    assert (
+        not user.phone()
+        .disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
+        .record_deleted
+    )
     assert user.vault.record == record
 
 
@@ -156,7 +166,7 @@ def test_disabling_asks_again_before_it_leaves_a_key_in_the_vault(user, shown, c
     lie(user.vault, other_account(user.vault, shown), READS)
     silence_others_until_missed(user.vault, caplog)
     with contextlib.suppress(VaultError):
-        user.phone().disable(delete_copies=True, delete_vault_key=True)
+        user.phone().disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
     assert user.vault.active is None or user.phone().status().unfinished
 
 
@@ -170,7 +180,7 @@ def test_a_key_from_honest_nodes_may_replace_or_delete_its_record(user, write, e
         user.phone().change_password(PASSWORD)
         user.phone().create([user.data])
         user.phone("new").create([user.data])
-        user.phone().disable(delete_copies=True)
+        user.phone().disable(delete_copies=True, no_other_device=True)
     elif event == "lost-state":
         (user.root / "new" / "vault.json").unlink()
     elif event == "restore":

@@ -84,6 +84,6 @@ def test_an_interrupted_disable_is_finished(user, deleted):
     if deleted:
         (user.storage / folder).rename(user.root / "gone")
         with pytest.raises(errors.StorageUnreachable, match="keep the copies"):
-            phone.disable(delete_copies=True)  # or is its disk away?
-    assert phone.disable(delete_copies=not deleted).others == ()
+            phone.disable(delete_copies=True, no_other_device=True)  # or is its disk away?
+    assert phone.disable(delete_copies=not deleted, no_other_device=True).others == ()
     assert (user.key_folders(), user.key()) == ([], None)

@@ -144,7 +144,7 @@ def test_a_device_whose_disk_is_gone_for_good_links_the_keys_with_a_new_storage(
 
 def erase_everything(user):
     user.phone().forget("laptop")
-    user.phone().disable(delete_copies=True, delete_vault_key=True)
+    user.phone().disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
     user.phone().enable_with_password(OTHER_PASSWORD)
 
 

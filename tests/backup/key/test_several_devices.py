@@ -83,24 +83,24 @@ def test_a_forgotten_device_loses_its_backups_and_can_back_up_again(user, phone,
 
 @pytest.mark.parametrize("delete", [False, True])
 def test_disable_leaves_other_devices_their_backups_and_the_password(user, phone, tablet, delete):
-    ended = tablet.disable(delete_copies=delete)
+    ended = tablet.disable(delete_copies=delete, no_other_device=True)
     assert (ended.record_deleted, ended.others, user.key("tablet")) == (False, ("phone",), None)
     assert set(counts(phone)) == ({"phone"} if delete else {"phone", "tablet"})
     assert whole(joined(user))
-    phone.disable(delete_copies=True)
+    phone.disable(delete_copies=True, no_other_device=True)
     assert (user.key_folders() == []) is delete
 
 
 def test_disable_without_the_key_still_notices_other_devices(user, phone, tablet):
     (user.root / "phone" / "key.current").unlink()
-    assert not phone.disable(delete_copies=True).record_deleted
+    assert not phone.disable(delete_copies=True, no_other_device=True).record_deleted
     assert (counts(tablet), whole(tablet)) == ({"tablet": 1}, True)
 
 
 def test_an_older_copy_of_a_profile_deletes_nothing_of_the_device(user, phone):
     shutil.copytree(user.root / "phone", user.root / "copy")
     phone.create([user.data])
-    ended = user.phone("copy").disable(delete_copies=True)
+    ended = user.phone("copy").disable(delete_copies=True, no_other_device=True)
     assert (ended.record_deleted, counts(phone)) == (False, {"phone": 2})
 
 
@@ -111,7 +111,7 @@ def test_the_record_stays_if_the_storage_cannot_be_asked(user, phone, how, caplo
     else:
         phone = user.phone(storage=str(user.root / "elsewhere"))
     with pytest.raises(errors.StorageUnreachable):
-        phone.disable(delete_copies=True)
+        phone.disable(delete_copies=True, no_other_device=True)
     assert codes(phone.disable(delete_copies=False)) == ["record-kept"]
     assert "The vault's key was not deleted" in caplog.text
     assert (user.key(), user.vault.record.active is None) == (None, False)
@@ -120,7 +120,7 @@ def test_the_record_stays_if_the_storage_cannot_be_asked(user, phone, how, caplo
 def test_no_copy_is_deleted_while_the_vault_is_unreachable(user, phone):
     user.vault.down = {1, 2, 3, 4, 5}
     with pytest.raises(vault_errors.Unavailable):
-        phone.disable(delete_copies=True, delete_vault_key=True)
+        phone.disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
     assert whole(phone)
 
 
@@ -131,19 +131,23 @@ class Meanwhile(threading.Event):
 
 
 def test_disable_does_not_wait_for_late_listings_of_a_local_folder(phone):
-    assert phone.disable(delete_copies=True, stop=Meanwhile(pytest.fail)).removed_objects
+    assert phone.disable(
+        delete_copies=True, no_other_device=True, stop=Meanwhile(pytest.fail)
+    ).removed_objects
 
 
 @pytest.mark.slow
 def test_a_device_that_a_provider_lists_late_keeps_its_backup(user, s3_server):
-    options = {**s3_options(s3_server), "session": None}
+    options = s3_options(s3_server)
     where = {"storage": "s3://phones/late", "storage_options": options}
     with user.phone(**where) as phone, user.phone("tablet", **where) as tablet:
         phone.enable_with_password(PASSWORD)
         phone.create([user.data])
         tablet.recover_with_password(PASSWORD)
         ended = phone.disable(
-            delete_copies=True, stop=Meanwhile(lambda: tablet.create([user.data]))
+            delete_copies=True,
+            no_other_device=True,
+            stop=Meanwhile(lambda: tablet.create([user.data])),
         )
         assert (ended.others, ended.record_deleted, whole(tablet)) == (("tablet",), False, True)
 
@@ -151,10 +155,8 @@ def test_a_device_that_a_provider_lists_late_keeps_its_backup(user, s3_server):
 # ---------------------------------------------------------------- the password
 
 
-def test_a_new_password_is_recognised_by_the_next_backup_of_its_device(user, phone, tablet):
+def test_a_new_password_is_recognised_by_the_other_devices(user, phone, tablet):
     tablet.change_password(OTHER_PASSWORD)
-    assert phone.create([user.data]).lock.code == "replaced"
-    tablet.create([user.data])
     assert phone.status(ask_vault=True).lock.code == "held"
     assert codes(phone.create([user.data])) == ["password-changed"]
     assert codes(phone.create([user.data])) == []
@@ -221,7 +223,9 @@ def test_other_devices_continue_and_keep_their_series_when_they_adopt_a_new_key(
 
 def test_a_device_with_a_replaced_key_deletes_only_its_own_backups(user, phone):
     joined(user).new_key([user.data], password=OTHER_PASSWORD, no_other_storage=True)
-    assert not phone.disable(delete_copies=True, delete_vault_key=True).record_deleted
+    assert not phone.disable(
+        delete_copies=True, no_other_device=True, delete_vault_key=True
+    ).record_deleted
     assert counts(joined(user, "third", OTHER_PASSWORD)) == {"new": 1}
 
 

@@ -1,11 +1,16 @@
 """Password strength: ratings and refusals, in limited time."""
 
+# ruff: noqa: RUF001 - the passwords are in many scripts
+
 from __future__ import annotations
 
 import time
+import unicodedata
+from pathlib import Path
 
 import pytest
 
+from quorumvault._internal import is_weak_password
 from quorumvault.backup.errors import WeakPassword
 from quorumvault.backup.key.strength import rate, require
 
@@ -28,6 +33,48 @@ GOOD = "cobalt ferry underneath nine"
 )
 def test_passwords_are_rated_from_0_to_4(password, least, most):
     assert least <= rate(password).score <= most
+
+
+@pytest.mark.parametrize("form", ["NFC", "NFD"])
+@pytest.mark.parametrize(
+    ("password", "is_enough"),
+    [
+        ("蓝猫在屋顶吃面条", True),
+        ("파란고양이국수먹다", True),
+        ("あおいねこがやねでそばをたべる", True),
+        ("синий паром под мостом", True),
+        ("μπλε καράβι στη στέγη", True),
+        ("قطة زرقاء فوق السطح", True),
+        ("नीली बिल्ली छत पर", True),
+        ("Grüße vom Fährmann", True),
+        ("пароль123", False),
+        ("Привет2024", False),
+        ("ялюблютебя", False),
+        ("κωδικός123", False),
+        ("סיסמה12345", False),
+        ("पासवर्ड123", False),
+        ("我爱你12345", False),
+        ("我爱你我爱你我爱你", False),
+        ("비밀번호1234", False),
+        ("ｐａｓｓｗｏｒｄ１２", False),
+    ],
+)
+def test_each_script_is_rated_by_its_own_letters(password, is_enough, form):
+    found = rate(unicodedata.normalize(form, password))
+    assert (found.enough, bool(found.advice)) == (is_enough, not is_enough)
+
+
+def test_every_password_on_the_list_of_the_core_gets_the_lowest_score():
+    listed = Path(__file__).parents[3] / "clients/core/src/common-passwords.txt"
+    lines = (line for line in listed.read_text().splitlines() if not line.startswith("#"))
+    passwords = " ".join(lines).split()
+    assert all(map(is_weak_password, passwords))
+    assert {rate(each).score for each in passwords if len(each) >= 8} == {0}
+
+
+@pytest.mark.parametrize("password", [GOOD, "7391", b"\xff\xfe\x80\x81", "x" * 5000])
+def test_nothing_else_counts_as_refused_for_its_weakness(password):
+    assert not is_weak_password(password)
 
 
 def test_personal_details_of_the_owner_weaken_a_password():

@@ -67,7 +67,7 @@ def test_the_new_key_of_another_phone_takes_the_place_of_the_old_one(user: Backu
 def test_switching_to_digits_warns_if_the_password_of_another_phone_still_works(
     user: BackupUser,
 ) -> None:
-    with user.phone("other") as other:
+    with user.phone("other", storage=str(user.root / "own")) as other:
         other.recover_with_password(PASSWORD)
         other.change_password(OTHER_PASSWORD)
     with user.phone() as phone:

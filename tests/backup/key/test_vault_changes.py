@@ -64,7 +64,6 @@ def test_nightly_backups_ask_for_the_password_until_the_key_has_moved(user):
     add_new_vault(user)
     assert nightly(user) == "move-due"
     user.phone().recover_with_password(PASSWORD)
-    assert nightly(user, "tablet") == "moved"
     assert (nightly(user), nightly(user, "tablet")) == ("held", "held")
     assert user.phone().check_password(PASSWORD)
 

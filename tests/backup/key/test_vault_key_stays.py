@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import copy
 import dataclasses
 import json
@@ -12,7 +11,7 @@ import pytest
 
 from chaos.conformance.vault import SEATS
 from quorumvault import Exhausted, Unavailable, WrongPassword
-from quorumvault.backup import AlreadyEnabled, AsyncBackup, KeyReplaced
+from quorumvault.backup import AlreadyEnabled, AsyncBackup
 from tests.support.backup.phones import OTHER_PASSWORD, PASSWORD, BackupUser, FlowVault, whole
 from tests.support.sdk.client import Client
 
@@ -79,7 +78,7 @@ def test_the_request_alone_decides_whether_the_vault_keeps_the_key(
     user, prepare, needed_in, delete_copies, is_requested
 ):
     request = {"delete_vault_key": True} if is_requested else {}
-    ended = prepare(user).disable(delete_copies=delete_copies, **request)
+    ended = prepare(user).disable(delete_copies=delete_copies, no_other_device=True, **request)
     assert ended.record_deleted is is_requested
     assert ("record-kept" in codes(ended)) is not is_requested
     assert user.vault.active is None if is_requested else whole(joined(user, "new", needed_in))
@@ -95,17 +94,37 @@ def test_a_folder_whose_manifests_have_not_been_synchronised_yet_keeps_its_data(
         laptop.recover_with_password(PASSWORD)
     else:
         laptop.recover_with_digits(user.key().hex())
-    ended = laptop.disable(delete_copies=True)
+    ended = laptop.disable(delete_copies=True, no_other_device=True)
     assert (ended.removed_objects, codes(ended)[0]) == (0, "other-devices")
     for path, place in late.items():
         place.rename(path)
     assert whole(joined(user, "new"))
 
 
+def test_a_backup_that_has_not_been_synchronised_yet_keeps_the_data_that_it_shares(user):
+    known = {*user.storage.glob("*/[ms]*s/*")}
+    joined(user, "laptop").create([user.data])
+    late = {path: user.fresh("late") for path in {*user.storage.glob("*/[ms]*s/*")} - known}
+    for path, place in late.items():
+        path.rename(place)
+    ended = user.phone().disable(delete_copies=True)
+    assert (ended.others, codes(ended)[0]) == ((), "other-devices")
+    assert ended.kept[0] in ended.notices[0].message
+    for path, place in late.items():
+        path.parent.mkdir(exist_ok=True)
+        place.rename(path)
+    assert whole(user.phone("laptop"))
+    assert [each.device for each in user.phone("laptop").list()] == ["laptop"]
+    assert user.phone("laptop").create([user.data]).notices == ()
+
+
 def test_a_new_device_erases_everything_once_it_has_forgotten_the_lost_one(user):
     laptop = joined(user, "laptop")
     laptop.forget("phone")
-    assert laptop.disable(delete_copies=True, delete_vault_key=True).notices == ()
+    assert (
+        laptop.disable(delete_copies=True, no_other_device=True, delete_vault_key=True).notices
+        == ()
+    )
     assert (user.key_folders(), user.vault.active) == ([], None)
 
 
@@ -116,7 +135,11 @@ def test_the_request_is_met_while_the_disk_is_away(user):
 
 def test_the_owner_is_told_if_the_vault_has_the_key_of_another_device(user):
     user.phone("other").enable_with_password(OTHER_PASSWORD, replace=True)
-    [notice] = user.phone().disable(delete_copies=True, delete_vault_key=True).notices
+    [notice] = (
+        user.phone()
+        .disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
+        .notices
+    )
     assert "another device has changed it" in notice.message
     assert [each.code for each in notice.remedies] == ["delete-record"]
     assert Client(user.vault, None).recover(OTHER_PASSWORD) == user.key("other")
@@ -124,7 +147,8 @@ def test_the_owner_is_told_if_the_vault_has_the_key_of_another_device(user):
 
 def test_backups_are_turned_off_without_the_vault(user):
     user.vault.down = set(SEATS)
-    assert codes(user.phone().disable(delete_copies=True)) == ["record-kept"]
+    ended = user.phone().disable(delete_copies=True, no_other_device=True, give_up_key=True)
+    assert codes(ended) == ["record-kept"]
     assert (user.key(), user.key_folders()) == (None, [])
 
 
@@ -154,7 +178,9 @@ def test_the_asynchronous_call_takes_the_request(user):
     phone = AsyncBackup(
         None, user.root / "phone", vault=lambda path: FlowVault(user.vault, path, user.kill_switch)
     )
-    assert asyncio.run(phone.disable(delete_copies=True, delete_vault_key=True)).record_deleted
+    assert asyncio.run(
+        phone.disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
+    ).record_deleted
 
 
 # ---------------------------------------------------------------- the last copy of the key
@@ -221,8 +247,8 @@ def test_the_last_copy_of_the_key_stays_so_that_the_owner_can_repair_the_lock(
 
     before, answer = state(), user.phone().status(ask_vault=True).lock.code
     with pytest.raises(AlreadyEnabled, match="last copy") as refused:
-        user.phone().disable(delete_copies=delete_copies)
-    assert [each.code for each in refused.value.remedies] == ["lock-key-again", "give-up-key"]
+        user.phone().disable(delete_copies=delete_copies, no_other_device=True)
+    assert {"lock-key-again", "give-up-key"} <= {each.code for each in refused.value.remedies}
     assert state() == before
     assert user.phone().status().lock.code == answer
     user.vault.down = set()
@@ -237,13 +263,13 @@ def test_the_last_copy_of_the_key_stays_so_that_the_owner_can_repair_the_lock(
 @pytest.mark.parametrize("lose", [each for each in LOSSES if each is not gone_and_then_down])
 def test_the_last_copy_of_the_key_is_deleted_on_request(user, lose):
     lose(user)
-    user.phone().disable(delete_copies=True, delete_vault_key=True)
+    user.phone().disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
     assert (user.key(), user.key_folders()) == (None, [])
 
 
 def test_a_second_device_needs_the_request_after_the_first_has_erased_everything(user):
     laptop = joined(user, "laptop")
-    user.phone().disable(delete_copies=True, delete_vault_key=True)
+    user.phone().disable(delete_copies=True, no_other_device=True, delete_vault_key=True)
     with pytest.raises(AlreadyEnabled):
         laptop.disable(delete_copies=False)
     assert not laptop.disable(delete_copies=False, delete_vault_key=True).record_deleted
@@ -288,7 +314,7 @@ def with_leak_reported(device, user):
 CHANGES = [with_new_password, with_new_key, with_leak_reported]
 
 
-@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("change", [with_new_password, with_new_key])
 def test_a_change_by_another_device_that_the_storage_shows_needs_no_request(user, change):
     change(joined(user, "laptop"), user)
     assert codes(user.phone().disable(delete_copies=False)) == ["other-devices", "record-kept"]
@@ -299,7 +325,11 @@ def test_after_a_change_in_another_storage_the_key_stays_until_it_is_recovered(u
     change(in_an_empty_folder(user), user)
     with pytest.raises(AlreadyEnabled, match="last copy") as refused:
         user.phone().disable(delete_copies=False)
-    assert [each.code for each in refused.value.remedies] == ["recover-new-key", "give-up-key"]
+    assert [each.code for each in refused.value.remedies] == [
+        "recover-new-key",
+        "replace-vault-key",
+        "give-up-key",
+    ]
     user.phone().recover_with_password(OTHER_PASSWORD, link_keys=True)
     user.phone().disable(delete_copies=False)
     new = user.phone("new", storage=str(user.storage))
@@ -333,13 +363,13 @@ def test_digits_are_a_way_out_if_the_vault_never_returns_after_another_devices_c
     assert user.key() is None
 
 
-@pytest.mark.parametrize("change", [with_new_key, with_leak_reported])
-def test_a_device_that_has_seen_the_new_key_needs_neither_storage_nor_vault(user, change):
-    change(joined(user, "laptop"), user)
-    with contextlib.suppress(KeyReplaced):
-        user.phone().create([user.data])
-    user.storage.rename(user.root / "lost")
+def test_a_device_that_has_seen_the_new_key_still_needs_an_answer_of_the_vault(user):
+    with_new_key(joined(user, "laptop"), user)
+    user.phone().create([user.data])
     user.vault.down = set(SEATS)
+    with pytest.raises(AlreadyEnabled, match="last copy"):
+        user.phone().disable(delete_copies=False)
+    user.vault.down = set()
     user.phone().disable(delete_copies=False)
     assert user.key() is None
 

@@ -108,7 +108,7 @@ def test_backups_that_were_removed_on_purpose_free_their_chunks(home, how):
         for path in home.of_old:
             path.unlink()
     if how == "disable":
-        home.old.disable(delete_copies=True)
+        home.old.disable(delete_copies=True, no_other_device=True)
     else:
         assert third.forget("OLD").backups == (2 if how == "forget" else 0)
     assert not home.nights(4)
@@ -139,7 +139,7 @@ def test_a_missing_device_is_not_confused_with_a_new_one_of_its_name(home):
 
 def test_the_last_visible_device_does_not_delete_the_chunks_of_a_missing_one(home):
     with away(home.of_old):
-        assert home.new.disable(delete_copies=True).others == ("old",)
+        assert home.new.disable(delete_copies=True, no_other_device=True).others == ("old",)
     assert home.old.verify(device="old").generation == 2
 
 

@@ -171,7 +171,7 @@ def test_a_stream_gives_the_complete_object(storage: Storage) -> None:
 def test_a_file_is_stored_from_its_current_position(
     storage: Storage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorumvault.storage.remote.MAX_SINGLE_BYTES", 1 << 20)
+    monkeypatch.setattr("quorumvault.storage.transfers.MAX_SINGLE_BYTES", 1 << 20)
     data = os.urandom(9 << 20)  # so large that it is not sent in one request
     file = io.BytesIO(b"before" + data + b"after")
     file.seek(6)

@@ -35,11 +35,11 @@ def test_closing_an_s3_storage_ends_its_connection():
             with pytest.raises(NotThere):
                 storage.get("object", 100)
             assert not ended.is_set()
-        assert ended.wait(10)  # An idle connection would stay for 12 s.
+        assert ended.wait(10)
         storage.close()
 
 
 @pytest.mark.slow
 def test_closing_an_unused_s3_storage_looks_for_no_credentials(monkeypatch):
-    monkeypatch.setattr("s3fs.S3FileSystem.connect", lambda _: pytest.fail("it has connected"))
+    monkeypatch.setattr("quorumvault.storage.s3.api._new_login", lambda _: pytest.fail("it looked"))
     s3_storage_at("http://127.0.0.1:1", "phones/one").close()

@@ -31,16 +31,15 @@ class Bucket:
 
     def __init__(self, address: str) -> None:
         self.name = f"locked-{uuid4().hex}"
-        self._files = make_bucket(address, self.name, ObjectLockEnabledForBucket=True)
+        self.client = make_bucket(address, self.name, ObjectLockEnabledForBucket=True)
 
     def versions(self) -> list[str]:
-        page = self._files.call_s3("list_object_versions", Bucket=self.name)
+        page = self.client.list_object_versions(Bucket=self.name)
         return [each["Key"] for each in (*page.get("Versions", ()), *page.get("DeleteMarkers", ()))]
 
     def lock(self, name: str) -> None:
         until = datetime.now(UTC) + timedelta(days=1)
-        self._files.call_s3(
-            "put_object_retention",
+        self.client.put_object_retention(
             Bucket=self.name,
             Key=name,
             Retention={"Mode": "COMPLIANCE", "RetainUntilDate": until},
@@ -126,7 +125,7 @@ def test_erasing_spares_the_storage_next_to_it_and_other_files(
 ) -> None:
     others = ["phone/My notes", f"phone2/{CHUNK}"]
     for key in (*others, f"phone/{CHUNK}"):
-        bucket._files.call_s3("put_object", Bucket=bucket.name, Key=key, Body=b"1")
+        bucket.client.put_object(Bucket=bucket.name, Key=key, Body=b"1")
     with s3_storage_at(s3_server, f"{bucket.name}/phone") as storage:
         storage.erase("")
     assert sorted(bucket.versions()) == others

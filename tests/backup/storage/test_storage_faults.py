@@ -6,11 +6,13 @@ import contextlib
 import io
 import os
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
 import pytest
+import urllib3
 
 from quorumvault.backup.errors import (
     NotThere,
@@ -38,7 +40,6 @@ from tests.support.backup.storage_servers import (
     s3_storage_at,
     webdav_storage_at,
 )
-from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -107,6 +108,34 @@ def test_a_transient_error_is_retried(
     proxy.on(listing, answers(status), times=1)
     assert {stored.name for stored in storage.list("")} == {CHUNK, OTHER}
     assert all(rule.hits == 1 for rule in proxy.rules)
+
+
+@pytest.mark.parametrize("refuses", [answers(503), loses_answer], ids=["503", "hangs up"])
+@pytest.mark.parametrize("transfer_succeeds", [True, False])
+def test_a_request_over_the_servers_limit_waits_for_a_long_transfer(
+    storage: Storage, proxy: Proxy, refuses: Callable[[Exchange], None], transfer_succeeds: bool
+) -> None:
+    may_end = threading.Event()
+
+    def takes_long(exchange: Exchange) -> None:
+        assert may_end.wait(20)
+        exchange.send(exchange.forward())
+
+    long = proxy.on("GET", takes_long, ends="/long")
+    refused = proxy.on("PUT", refuses, ends=OTHER, times=QUICK.tries)
+    if transfer_succeeds:
+        storage.put("long", DATA)
+    with ThreadPoolExecutor(2) as threads:
+        threads.submit(storage.get, "long", len(DATA))
+        proxy.wait_for(long, 1)
+        upload = threads.submit(storage.put, OTHER, b"1")
+        proxy.wait_for(refused, QUICK.tries)
+        may_end.set()
+    if transfer_succeeds:
+        upload.result()
+        assert storage.get(OTHER, 1) == b"1"
+    else:
+        assert isinstance(upload.exception(), StorageUnreachable)
 
 
 @pytest.mark.parametrize(("status", "sign"), [(429, "limit on requests"), (423, "is locked")])
@@ -224,7 +253,7 @@ def test_a_broken_stream_raises_a_storage_error(storage: Storage, proxy: Proxy) 
 @pytest.fixture
 def in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Upload objects of 11 MiB in three parts, as the product does above 32 MiB."""
-    monkeypatch.setattr("quorumvault.storage.remote.MAX_SINGLE_BYTES", 1 << 20)
+    monkeypatch.setattr("quorumvault.storage.transfers.MAX_SINGLE_BYTES", 1 << 20)
     monkeypatch.setattr("quorumvault.storage.transfers.PART_BYTES", 5 << 20)
     monkeypatch.setattr("quorumvault.storage.transfers.BLOCK_BYTES", 1 << 20)
 
@@ -261,8 +290,11 @@ def test_a_large_file_is_sent_again_from_its_start(
 def impatient(storage: Storage, policy: RetryPolicy) -> None:
     """Shorten the time limit, now that the storage has its object."""
     storage._store._calls._policy = policy
-    with storage._store._connections.one() as files:
-        if not files.async_impl:
+    if storage.safe_url.startswith("s3:"):
+        ((_, pools, _),) = storage._store._bucket._logins.values()
+        pools._pools[0].timeout = urllib3.Timeout(connect=None, read=policy.call_s)
+    else:
+        with storage._store._connections.one() as files:
             files.client.http.timeout = (None, policy.call_s, None, None)
 
 
@@ -316,6 +348,19 @@ def test_a_refusal_is_reported_at_once(storage: Storage, proxy: Proxy, method: s
     assert rule.hits == 1
     for secret in (S3_SECRET, S3_KEY, PASSWORD):
         assert secret not in str(caught.value)
+
+
+def test_a_failure_is_not_confused_with_the_error_that_the_caller_is_handling(
+    storage: Storage, proxy: Proxy
+) -> None:
+    proxy.on("GET", loses_answer, ends=CHUNK)
+    try:
+        storage.get(OTHER, 1)
+    except NotThere:
+        with pytest.raises(StorageUnreachable):
+            storage.get(CHUNK, len(DATA))
+    else:
+        pytest.fail("the object exists")
 
 
 def test_a_wrong_password_is_reported(webdav_server: str) -> None:
@@ -517,12 +562,3 @@ def test_a_removal_spares_objects_that_an_outdated_listing_does_not_show(
     storage.delete([OTHER])
     empty.times = 0
     assert storage.get(CHUNK, len(DATA)) == DATA
-
-
-@pytest.mark.parametrize("kind", ["s3"])
-def test_abandoned_threads_end_with_the_connection(storage: Storage, proxy: Proxy) -> None:
-    impatient(storage, replace(IMPATIENT, tries=1))
-    proxy.on("PUT", never_answers)
-    with pytest.raises(StorageUnreachable):
-        storage.put(CHUNK, b"1")
-    wait_until(lambda: all(thread.name != "storage" for thread in threading.enumerate()))

@@ -175,9 +175,9 @@ def test_files_of_other_people_are_neither_listed_nor_removed(storage: Storage, 
 WRITER = """
 import sys
 from quorumvault.storage.client import Storage
-from quorumvault.storage import transfers
+from quorumvault.storage import folder
 
-transfers.BLOCK_BYTES = 1 << 20
+folder.BLOCK_BYTES = 1 << 20
 
 class Pipe:
     def tell(self): return 0

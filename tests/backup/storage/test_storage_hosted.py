@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+import threading
 from dataclasses import replace
 
 import pytest
@@ -115,7 +118,55 @@ class WithoutBuckets(AbstractFileSystem):
 
 @pytest.mark.parametrize("protocol", ["gs", "az"])
 def test_a_mistyped_bucket_is_not_created(monkeypatch, protocol):
-    monkeypatch.setattr(connect, "require_package", lambda _: None)
+    monkeypatch.setattr("quorumvault.storage.client.require_package", lambda _: None)
     monkeypatch.setattr(connect, "_open_url", lambda *_: (WithoutBuckets(), "bakcups/phone"))
     with pytest.raises(StorageError, match="bucket that does not exist"):
         Storage(f"{protocol}://bakcups/phone").put("folder/name", b"")
+
+
+def test_a_package_without_time_limits_is_not_awaited_forever(monkeypatch):
+    over = threading.Event()
+    monkeypatch.setattr(
+        "fsspec.implementations.memory.MemoryFileSystem.ls", lambda *_, **__: over.wait()
+    )
+    storage = Storage("memory://phones", retries=replace(QUICK, call_s=0.05))
+    try:
+        with pytest.raises(StorageUnreachable, match="no answer in time"):
+            storage.folders()
+    finally:
+        over.set()
+
+
+WITH_ASYNCIO = """
+from gevent import monkey; monkey.patch_all()
+import asyncio, fsspec.asyn, gevent
+from quorumvault.storage.client import Storage
+
+class Policy(asyncio.DefaultEventLoopPolicy):
+    new_event_loop = None
+asyncio.set_event_loop_policy(Policy())
+
+class Cloud(fsspec.asyn.AsyncFileSystem):
+    protocol = "cloud"
+    def __init__(self, loop=None, **options):
+        super().__init__(loop=loop, **options)
+    async def _cat_file(self, path, **_):
+        await asyncio.sleep(0.05)
+        return await asyncio.to_thread(path.encode)
+fsspec.register_implementation("cloud", Cloud)
+
+loops = set()
+def watch():
+    while True:
+        loops.add(asyncio._get_running_loop())
+        gevent.sleep(0.001)
+gevent.spawn(watch)
+print(Storage("cloud://bucket").get("name", 99).decode(), loops)
+"""
+
+
+@pytest.mark.slow
+def test_a_package_that_uses_asyncio_needs_nothing_of_the_apps_and_leaves_it_alone():
+    command = [sys.executable, "-c", WITH_ASYNCIO]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == ("bucket/name {None}\n", "")

@@ -102,9 +102,9 @@ def test_copies_on_a_disconnected_disk_are_not_reported_as_removed(
     phone.create([user.data])
     away(user.storage)
     with pytest.raises(errors.StorageUnreachable, match="is the disk connected"):
-        phone.disable(delete_copies=True)
+        phone.disable(delete_copies=True, no_other_device=True)
     assert phone.status().mode == "password"
     shutil.rmtree(user.storage)
     user.storage.with_name("away").rename(user.storage)
-    assert phone.disable(delete_copies=True).removed_objects > 0
+    assert phone.disable(delete_copies=True, no_other_device=True).removed_objects > 0
     assert user.key_folders() == []

@@ -151,17 +151,10 @@ def test_a_folder_takes_no_options() -> None:
     assert "her-secret" not in str(caught.value)
 
 
-@pytest.mark.parametrize("options", [{"key": "a", "username": "b"}, {"max_concurrency": 0}])
-@pytest.mark.slow
-def test_options_that_a_package_refuses_are_reported(options: dict[str, object]) -> None:
-    with pytest.raises(StorageError, match="can't be used with these options"):
-        Storage("s3://bucket/phone", options)
-
-
 @pytest.mark.parametrize(
     ("missing", "url", "extra"),
     [
-        ("s3fs", "s3://bucket/phone", "s3"),
+        ("botocore", "s3://bucket/phone", "s3"),
         ("webdav4", "webdavs://cloud.example/dav", "webdav"),
         ("paramiko", "sftp://host/backups", "sftp"),
     ],

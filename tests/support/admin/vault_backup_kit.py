@@ -96,7 +96,7 @@ class Writer:
         return read_manifest(data)
 
     def ended(self, repository, node=1, at=NOON, since=0, through=20, entries=(), ahead_s=0):
-        """Write a list of endings, each as (record id, era, locked). See `backup` for `ahead_s`."""
+        """Write a list of endings, each packed or as (record id, era, locked), like `backup`."""
         summary = EndedSummary(
             id=new_id(at + ahead_s, node),
             cluster_id=self.cluster.cluster_id,
@@ -109,7 +109,8 @@ class Writer:
             complete_at=int(at),
             journal="",
         )
-        data = self.author(node).write(summary, b"".join(ENTRY.pack(*each) for each in entries))
+        packed = (each if isinstance(each, bytes) else ENTRY.pack(*each) for each in entries)
+        data = self.author(node).write(summary, b"".join(packed))
         repository.storage.put(repository.ended_name(summary.id), data)
         return read_ended(data, "list")
 

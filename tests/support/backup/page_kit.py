@@ -5,6 +5,7 @@ from quorumvault.backup.format.documents import (
     KeptPath,
     Manifest,
     Moved,
+    Registration,
     RemovalList,
     Seen,
 )
@@ -50,4 +51,5 @@ DOCUMENTS = {
     "removal list": RemovalList(chunks=((NEW.id, NEW.copy), (OLD.id, OLD.copy))),
     "former key": FormerKey(key=b"\xf0" * 32),
     "moved": Moved(key_id=b"\xd0" * 16, leaked=True),
+    "registration": Registration(registration=b"\xa0" * 32, key_id=b"\xd0" * 16),
 }

@@ -20,7 +20,9 @@ from quorumvault.backup.client import Backup
 from quorumvault.backup.key import copies, replaced_keys
 from quorumvault.backup.key.key_store import FileKeyStore
 from quorumvault.backup.operations import back_up, disable
+from quorumvault.errors import Unavailable
 from quorumvault.storage.client import Storage
+from quorumvault.storage.progress import Progress
 from quorumvault_engines import durable_file
 from tests.support.sdk.client import Client, Killed
 from tests.support.sdk.rust_core import PythonCore
@@ -112,8 +114,8 @@ class FlowVault:
     def _confirmed_status(self, confirmation, _timeout_s=None):
         return PythonCore(self._client).confirmed_status(confirmation)
 
-    def delete(self, *, only=None):
-        self._client.delete(only)
+    def delete(self, *, only=None, final=False):
+        self._client.delete(only, final=final)
 
     def close(self):
         pass
@@ -168,6 +170,19 @@ class BackupUser:
 
     def key_folders(self) -> list[str]:
         return sorted(path.name for path in self.storage.glob("qv*"))
+
+
+def lose_vault_during_new_key(user: BackupUser, phone: Backup) -> None:
+    """Leave an unfinished new key that has a backup, and a vault that is down."""
+
+    class Outage(Progress):
+        def phase(self, _name, _total):
+            user.vault.down = {1, 2, 3, 4, 5}
+
+    with pytest.raises(Unavailable):
+        phone.new_key(
+            [user.data], password=OTHER_PASSWORD, no_other_storage=True, progress=Outage()
+        )
 
 
 def whole(backup: Backup) -> bool:

@@ -22,6 +22,8 @@ from functools import partial
 from hashlib import md5, sha1
 from pathlib import Path
 
+import trustme
+from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -51,6 +53,8 @@ class Server:
     protocol: str
     home: Path
     port: int
+    ca: str | None = None
+    """The file of the authority, if the server speaks HTTPS."""
 
     @property
     def data(self) -> Path:
@@ -65,10 +69,10 @@ class Server:
             login = {"key_filename": str(self.home / "user"), "look_for_keys": False}
             return f"sftp://{ACCOUNT}@{host}{self.data}/{path}", {**login, "allow_agent": False}
         return f"s3://{BUCKET}/{path}", {
-            "endpoint_url": f"http://{host}",
+            "endpoint_url": f"{'https' if self.ca else 'http'}://{host}",
             "key": S3_KEY,
             "secret": S3_SECRET,
-            "client_kwargs": {"region_name": "us-east-1", **NO_TLS},
+            "client_kwargs": {"region_name": "us-east-1", "verify": self.ca},
         }
 
     def storage(self, path: str, port: int = 0, retries=QUICK) -> Storage:
@@ -171,6 +175,14 @@ def _rclone(server: Server, _: Callable[[], int]) -> list[str]:
     return [f"{INSTALLED}rclone/bin/rclone", *serve, *login]
 
 
+def _rclone_with_tls(server: Server, free_port: Callable[[], int]) -> list[str]:
+    authority = trustme.CA()
+    issued = authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem
+    server.ca = server.write("ca.pem", authority.cert_pem.bytes().decode())
+    file = server.write("server.pem", issued.bytes().decode())
+    return [*_rclone(server, free_port), f"--cert={file}", f"--key={file}"]
+
+
 def _seaweedfs(server: Server, free_port: Callable[[], int]) -> list[str]:
     identity = {
         "name": USER,
@@ -207,6 +219,7 @@ SERVERS = {
     "nginx": ("webdav", _nginx),
     "openssh": ("sftp", openssh),
     "rclone_s3": ("s3", _rclone),
+    "rclone_s3_tls": ("s3", _rclone_with_tls),
     "rclone_webdav": ("webdav", _rclone),
     "seaweedfs_s3": ("s3", _seaweedfs),
     "seaweedfs_webdav": ("webdav", _seaweedfs),
@@ -260,8 +273,8 @@ def _is_ready(server: Server, process: subprocess.Popen) -> bool:
     with contextlib.suppress(OSError, StorageError):
         socket.create_connection(("127.0.0.1", server.port)).close()
         if server.protocol == "s3":
-            with contextlib.suppress(FileExistsError):
-                make_bucket(f"http://127.0.0.1:{server.port}", BUCKET)
+            with contextlib.suppress(ClientError):  # it exists already
+                make_bucket(server.location("")[1]["endpoint_url"], BUCKET, server.ca)
         with server.storage("ready") as storage:
             # The first upload makes a new SeaweedFS create its volumes. It blocks the second
             # upload until all of them exist, which takes about 20 s.

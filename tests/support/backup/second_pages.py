@@ -14,6 +14,7 @@ from tests.support.backup.second_objects import (
     MANIFEST,
     MOST,
     MOVED,
+    REGISTRATION,
     REMOVAL_LIST,
     Keys,
     Path_,
@@ -156,6 +157,7 @@ DOCUMENTS = {
     REMOVAL_LIST: ([(binary(32), COPY)],),
     FORMER_KEY: (binary(32),),
     MOVED: (ID, boolean),
+    REGISTRATION: (binary(32), ID),
 }
 
 

@@ -18,10 +18,7 @@ import threading
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING
-from unittest.mock import patch
 from urllib.parse import urlsplit
-
-import fsspec
 
 from quorumvault.storage.calls import RetryPolicy
 from quorumvault.storage.client import Storage
@@ -30,7 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from aiobotocore.session import AioSession
+    from botocore.client import BaseClient
+    from botocore.session import Session
 
 USER, PASSWORD = "anna", "her-webdav-password"
 S3_KEY, S3_SECRET = "AKIAHERACCESSKEY", "her-s3-secret-key"
@@ -72,7 +70,6 @@ def served_webdav(folder: Path) -> Iterator[str]:
 @contextlib.contextmanager
 def served_s3() -> Iterator[str]:
     """Run an S3 server without a bucket; yields its http:// address."""
-    from botocore.loaders import create_loader
     from moto.server import create_backend_app
     from werkzeug.serving import make_server
 
@@ -80,18 +77,16 @@ def served_s3() -> Iterator[str]:
     server = make_server("127.0.0.1", 0, create_backend_app("s3"), threaded=True)
     thread = threading.Thread(target=server.serve_forever, daemon=True)
     thread.start()
-    # Each new session would take half a second to read botocore's tables again.
-    with patch("botocore.session.create_loader", functools.cache(create_loader)):
-        yield f"http://127.0.0.1:{server.port}"
+    yield f"http://127.0.0.1:{server.port}"
     server.shutdown()
     thread.join(10)
 
 
 @functools.cache
-def _session() -> AioSession:
-    from aiobotocore.session import AioSession
+def _session() -> Session:
+    from botocore.session import Session
 
-    return AioSession()
+    return Session()
 
 
 def s3_options(address: str) -> dict[str, object]:
@@ -99,16 +94,17 @@ def s3_options(address: str) -> dict[str, object]:
         "endpoint_url": address,
         "key": S3_KEY,
         "secret": S3_SECRET,
-        "client_kwargs": {"region_name": "us-east-1", **NO_TLS},
-        "session": _session(),
+        "client_kwargs": {"region_name": "us-east-1"},
     }
 
 
-def make_bucket(address: str, bucket: str, **settings: object) -> fsspec.AbstractFileSystem:
+def make_bucket(address: str, bucket: str, ca: str | None = None, **settings: object) -> BaseClient:
     """Make a bucket; returns a client for further requests."""
-    files = fsspec.filesystem("s3", skip_instance_cache=True, **s3_options(address))
-    files.call_s3("create_bucket", Bucket=bucket, **settings)
-    return files
+    keys = {"aws_access_key_id": S3_KEY, "aws_secret_access_key": S3_SECRET}
+    client = _session().create_client("s3", "us-east-1", endpoint_url=address, verify=ca, **keys)
+    with contextlib.closing(client):  # it connects again if it is used
+        client.create_bucket(Bucket=bucket, **settings)
+    return client
 
 
 def s3_backend():
@@ -290,6 +286,11 @@ class Proxy:
         with socket.create_connection((address.hostname, address.port), timeout=30) as server:
             server.sendall(("\r\n".join(head) + "\r\n\r\n").encode("latin-1"))
             server.sendall(handler.rfile.read(length // 2))
+            # Wait until the server has dealt with this half, or it could overwrite the retry.
+            with contextlib.suppress(OSError):
+                server.shutdown(socket.SHUT_WR)
+                while server.recv(4096):
+                    pass
 
     def take(self, handler: BaseHTTPRequestHandler) -> None:
         with self.lock:

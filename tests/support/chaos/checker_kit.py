@@ -10,8 +10,8 @@ from chaos import witness
 from chaos.history import Event, Seen
 from chaos.sim.account import Account
 from chaos.sim.units import CLUSTER
-from cluster.state_machine.commands import Expire, OutcomeStatus
-from cluster.state_machine.record import Rules, apply, state_of
+from cluster.state_machine.commands import Expire, OutcomeStatus, Purge
+from cluster.state_machine.record import HiddenRecord, Rules, apply, state_of
 from cluster.types import EPOCH_SPAN
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 
@@ -101,10 +101,9 @@ class ScriptedHistory:
         asked = {"attempt_id": name(attempt)}
         return self.did("attempt", asked, {"code": code, "charged": charged}, phase=phase, **where)
 
-    def deleted(self, era, version, **where):
-        return self.did(
-            "delete", {"era": era}, {"receipt": seen(version), "state": "none"}, **where
-        )
+    def deleted(self, era, version, final=False, **where):
+        asked = {"era": era, "final": final}
+        return self.did("delete", asked, {"receipt": seen(version), "state": "none"}, **where)
 
     def gave(self, attempt, *seats, era=1, registration="key", element=None):
         what = witness.WitnessedAttempt(hexed(name(registration)), era, hexed(name(attempt)))
@@ -183,7 +182,7 @@ class RandomHistory:
             return
         client = self.random.choice(idle)
         op = self.random.choice(
-            ["start", "register", "activate", "activate", "delete", "observe", "prove"]
+            ["start", "register", "activate", "activate", "delete", "undo", "observe", "prove"]
             + ["attempt"] * 6
         )
         flight = getattr(self, "ask_" + op)(client)
@@ -253,7 +252,17 @@ class RandomHistory:
         if self.random.random() < 0.9:
             return None
         era = self.random.choice(self.eras[-2:])
-        return PendingCommand(client, "delete", {"era": era}, self.phones[0].delete(era))
+        final, phone = self.random.random() < 0.3, self.phones[0]
+        command = phone.delete(era) if final else phone.hide(era, 0)
+        return PendingCommand(client, "delete", {"era": era, "final": final}, command)
+
+    def ask_undo(self, client):
+        if not isinstance(self.record, HiddenRecord):
+            return None
+        phone, birth = self.random.choice(self.put[-3:])
+        era = self.random.choice(self.eras[-2:])
+        asked = {"registration_id": b64u_encode(phone.registration(birth)), "era": era}
+        return PendingCommand(client, "undo", asked, phone.undo(era, birth))
 
     def apply_one(self):
         waiting = [each for each in self.flights if each.answer is None]
@@ -312,9 +321,13 @@ class RandomHistory:
                 good["state"] = outcome.state
             if flight.op == "prove":
                 good["wrapped"] = b64u_encode(outcome.grant.registration_id)
+            if flight.op == "undo":
+                good["guesses_remaining"] = outcome.guesses_remaining
             return "ok", good
         if flight.in_doubt:
             return "info", {"code": "no-quorum"}
+        if flight.op == "undo" and status is OutcomeStatus.CONFLICT and not self.record.active:
+            return "fail", {"code": "not-registered"}
         return "fail", {"code": str(status)}
 
     def told_of_attempt(self, flight, outcome, good):
@@ -367,9 +380,12 @@ class RandomHistory:
             self.flights.remove(flight)
 
     def disturb(self):
-        """End the grace period, or deliver a late copy of a command."""
+        """End the grace period or the week, or deliver a late copy of a command."""
         if self.late and self.random.random() < 0.5:
             self.applied(self.late.pop(self.random.randrange(len(self.late))))
+        elif isinstance(self.record, HiddenRecord) and self.random.random() < 0.2:
+            key = self.record.hidden.registration.registration_id
+            self.applied(Purge(self.phones[0].record_id, self.record.era, key))
         elif self.record is not None:
             self.applied(Expire(self.phones[0].record_id, self.record.era))
 

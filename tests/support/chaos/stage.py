@@ -53,7 +53,7 @@ class Stage(World):
 
     def __init__(self, seed=1, *, shards=1, limit=3, **world):
         super().__init__(seed, shards=shards, limit=limit, **world)
-        self.late_frames = True
+        self.orphan_frames = True
         self.calls = []
         self.asked = []
         """Each (account, attempt, era) for which the nodes are asked for shares."""

@@ -12,9 +12,12 @@ from cluster.state_machine.commands import (
     Charge,
     Delete,
     Expire,
+    Hide,
     OutcomeStatus,
     Prove,
+    Purge,
     Register,
+    Undo,
 )
 from cluster.state_machine.ledger import Current, Proved
 from cluster.state_machine.record import Record, Registration, Rules, apply
@@ -87,6 +90,12 @@ class Registrant:
         signature = sign(self.seed, prove_message(cluster, self.id, era, attempt))
         return Prove(self.record_id, self.id, era, attempt, signature)
 
+    def undo(self, era: int) -> Undo:
+        return Undo(self.record_id, era, self.id)
+
+    def purge(self, era: int) -> Purge:
+        return Purge(self.record_id, era, self.id)
+
 
 def charge(era: int, n: object, record_id: bytes = ID) -> Charge:
     return Charge(record_id, era, n if isinstance(n, bytes) else att(n))
@@ -98,6 +107,10 @@ def expire(era: int) -> Expire:
 
 def delete(era: int) -> Delete:
     return Delete(ID, era)
+
+
+def hide(era: int, time_ms: int = 5000) -> Hide:
+    return Hide(ID, era, time_ms)
 
 
 def run(*commands: object, record: Record | None = None, rules: Rules = RULES) -> Record | None:
@@ -155,3 +168,17 @@ def locked_with_pending():
 
 def tombstone():
     return run(delete(1), record=active(1))
+
+
+def hidden():
+    """Return `proven()` in era 3, with phone A's key hidden."""
+    return run(hide(2), record=proven())
+
+
+def hidden_with_pending():
+    return run(Registrant("c", era=3).register(), record=hidden())
+
+
+def undone():
+    """Return `hidden()` in era 4, with phone A's key active again."""
+    return run(A.undo(3), record=hidden())

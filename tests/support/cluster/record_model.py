@@ -54,6 +54,7 @@ class Model:
         self.list: list[bytes] = []
         self.last: dict[str, Any] | None = None
         self.locked = False
+        self.hidden: dict[str, Any] | None = None
 
     def snapshot(self) -> dict[str, Any]:
         """All fields except the constants."""
@@ -107,7 +108,7 @@ class Model:
         message = encode("activate", self.cluster, c.registration_id)
         if not verifies(self.pending["key"], message, c.signature):
             return {**nothing, "status": "rejected"}
-        self.active, self.pending = self.pending, None
+        self.active, self.pending, self.hidden = self.pending, None, None
         self.list, self.last, self.locked = [], None, False
         self.era += 1
         return {**self.said_of_active(), "status": "done"}
@@ -196,12 +197,45 @@ class Model:
         return {"status": "done", "registration_id": ended}
 
     def delete(self, c: Any) -> dict[str, Any]:
-        anything = self.active or self.pending or self.locked
+        said = {"undo_until_ms": None}
+        if not (self.active or self.hidden or self.pending or self.locked):
+            return {**said, "status": "same"}
         if c.era != self.era:
-            return {"status": "stale" if anything else "same"}
-        if not anything:
-            return {"status": "same"}
-        self.active = self.pending = self.last = None
+            return {**said, "status": "stale"}
+        self.active = self.pending = self.last = self.hidden = None
         self.list, self.locked = [], False
+        self.era += 1
+        return {**said, "status": "done"}
+
+    def hide(self, c: Any) -> dict[str, Any]:
+        if not (self.active or self.pending or self.locked):
+            return {"status": "same", "undo_until_ms": None}
+        kept = self.hidden
+        if self.active and len(self.list) < self.limit:
+            kept = {"key": self.active, "list": self.list, "last": self.last, "at": c.time_ms}
+        said = self.delete(c)
+        if said["status"] == "done" and kept:
+            self.hidden = kept
+            said["undo_until_ms"] = kept["at"] + 604_800_000
+        return said
+
+    def undo(self, c: Any) -> dict[str, Any]:
+        if self.active and self.active["id"] == c.registration_id:
+            status = "same"
+        elif not self.hidden or self.hidden["key"]["id"] != c.registration_id:
+            status = "conflict"
+        elif c.era != self.era:
+            status = "stale"
+        else:
+            status, kept = "done", self.hidden
+            self.active, self.list, self.last = kept["key"], kept["list"], kept["last"]
+            self.hidden = self.pending = None
+            self.era += 1
+        return {"status": status, "guesses_remaining": self.remaining()}
+
+    def purge(self, c: Any) -> dict[str, Any]:
+        if not self.hidden or self.hidden["key"]["id"] != c.registration_id or c.era != self.era:
+            return {"status": "same"}
+        self.hidden = None
         self.era += 1
         return {"status": "done"}

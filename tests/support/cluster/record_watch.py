@@ -19,6 +19,7 @@ from cluster.state_machine.commands import (
     ExpireOutcome,
     OutcomeStatus,
     ProveOutcome,
+    PurgeOutcome,
 )
 from cluster.state_machine.ledger import (
     apply_outcome,
@@ -27,7 +28,7 @@ from cluster.state_machine.ledger import (
     on_snapshot,
     share_refusal,
 )
-from cluster.state_machine.record import Rules, apply, decode_record, encode_record, state_of
+from cluster.state_machine.record import Rules, apply, decode_record, encode_record, shown, state_of
 from tests.support.cluster.record_kit import CLUSTER, ID, Registrant
 from tests.support.cluster.record_model import Model
 
@@ -102,8 +103,8 @@ class Watched:
         assert real == expected
 
     def watch(self, before, command, outcome):
-        had = () if before is None else before.attempts
-        has = () if self.record is None else self.record.attempts
+        had = () if before is None else shown(before).attempts
+        has = () if self.record is None else shown(self.record).attempts
         done = outcome.status is OutcomeStatus.DONE
         assert (self.record is not before) == done
         old = (0, 0) if before is None else (before.era, before.version)
@@ -111,12 +112,13 @@ class Watched:
         assert outcome.era in (old[0], old[0] + 1)
         if not set(had) <= set(has):  # I6
             ends = isinstance(
-                outcome, ActivateOutcome | ProveOutcome | ExpireOutcome | DeleteOutcome
+                outcome,
+                ActivateOutcome | ProveOutcome | ExpireOutcome | DeleteOutcome | PurgeOutcome,
             )
             assert ends
             assert done
-        was = before.active if before is not None else None
-        now = self.record.active if self.record is not None else None
+        was = shown(before).active if before is not None else None
+        now = shown(self.record).active if self.record is not None else None
         if was is not None and (now is None or now.registration_id != was.registration_id):
             self.ended.add(was.registration_id)
         if now is not None:  # a registration that ended never becomes active again (I3, I6)
@@ -176,7 +178,8 @@ class Watched:
         assert state_of(record, model.limit).state == name
 
     def ledgers_keep_step_with_their_record(self):
-        for record, row in ((self.record, self.row), (self.late_record, self.late_row)):
+        for stored, row in ((self.record, self.row), (self.late_record, self.late_row)):
+            record = stored and shown(stored)
             active = record.active if record is not None else None
             current = row.current if row is not None else None
             if active is None:

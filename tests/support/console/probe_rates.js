@@ -7,8 +7,9 @@ async ([module, answers]) => {
     view: told && { status: { incarnation: told[0], clock_s: told[1] }, history: told[2] },
   });
   for (const [at, nodes] of answers)
-    rates.add({ t: new Date(at * 1000).toISOString(), threshold: 3, nodes: Object.entries(nodes).map(node) });
+    rates.add({ t: new Date(at * 1000).toISOString(), nodes: Object.entries(nodes).map(node) });
   const totals = ["attempts", "exhaustions", "outage"].map((kind) => [kind, rates.total(kind)]);
   const partial = rates.known().filter(({ isPartial }) => isPartial).length;
-  return { ...Object.fromEntries(totals), partial, kept: rates.seen.size };
+  const shaded = rates.known().filter(({ isSparse }) => isSparse).length;
+  return { ...Object.fromEntries(totals), partial, shaded, kept: rates.seen.size };
 }

@@ -78,6 +78,10 @@ class OnCall:
 
         wait_until(is_quiet, "the probe is served, and no page is pending", READY_S, every_s=1)
 
+    def rules(self) -> str:
+        """The rules that Prometheus has loaded."""
+        return str(get(f"{self._url}9090/api/v1/rules")["data"])
+
     def _query(self, expression: str) -> list[dict]:
         arguments = urllib.parse.urlencode({"query": expression})
         return get(f"{self._url}9090/api/v1/query?{arguments}")["data"]["result"]

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 ROUTES: Final = ROOT / "deploy" / "alertmanager" / "alertmanager.yml"
-ABOUT_USERS: Final = re.compile(r"quorumvault_(tenant_\w+|lockouts)_total")
+ABOUT_USERS: Final = re.compile(r"quorumvault_((tenant_\w+|lockouts)_total|tenant_recent_\w+)")
 SLICE: Final = 120
 """The minutes that one query asks about; promtool allows it only 10,000 samples."""
 

@@ -13,6 +13,9 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any, Final
 
+from node.monitoring.collectors import removal_metrics
+from node.monitoring.removals import RecentRemovals
+
 HOUR: Final = 60
 DAY: Final = 24 * HOUR
 NODES: Final = (1, 2, 3, 4, 5)
@@ -22,8 +25,11 @@ STARTS_ANEW: Final = HOUR
 """Every second user who has lost an account registers a new key after this time."""
 MISTYPES: Final = 0.15
 """The chance that a user who knows the password gets one try wrong."""
+REMOVALS: Final = 0.7
+"""How often a year the key of an account is deleted or replaced, apart from a forgetful user's."""
 PROBE: Final = "quorumvault-probe"
 
+UNDONE: Final = 'tenant_key_changes_total{change="undone",tenant="app"}'
 ACCEPTED: Final = 'tenant_tokens_total{result="accepted",tenant="$"}'
 GUESSES: Final = 'tenant_guesses_total{charged="yes",tenant="$"}'
 PROOFS: Final = 'tenant_proofs_total{tenant="$"}'
@@ -71,6 +77,10 @@ class Conditions:
     """The accounts of "app" whose guesses an attacker uses up in a minute."""
     hangs_up: bool = False
     """The attacker leaves before a node can count its last guess for the tenant."""
+    removes: float = 0.0
+    """The keys of "app" that its backend deletes or replaces in a minute, all through one node."""
+    undoes: int = 0
+    """The deletions that it undoes in a minute."""
     down: tuple[int, ...] = ()
     older: tuple[int, ...] = ()
     """The nodes of a release before 0.7.0."""
@@ -106,6 +116,9 @@ class _Vault:
         """The other exhausted accounts, by the minute in which they get a new key."""
         self._unapplied: dict[int, Counter[str]] = {node: Counter() for node in NODES}
         """What each node has yet to count from the log."""
+        self._minute = 0
+        self._recent = {node: RecentRemovals(lambda: 60 * self._minute) for node in NODES}
+        self._removing = random.Random(seed)
         self.samples: dict[str, dict[int, int]] = defaultdict(dict)
 
     def live(self, minute: int, now: Conditions, repeated: list[tuple[str, str, int]]) -> None:
@@ -129,11 +142,33 @@ class _Vault:
                     self._counters[self._chance.choice(up)][name.replace("$", tenant)] += (
                         times * count
                     )
+        self._minute = minute
+        if up:
+            self._remove(tenants, calls, now, up)
         for node in NODES:
             if node in up:
                 self._scrape(minute, node, [*tenants, PROBE], is_older=node in now.older)
             else:
                 self._counters[node].clear()
+                self._recent[node].tenants.clear()
+
+    def _remove(
+        self,
+        tenants: dict[str, float],
+        calls: Counter[tuple[str, str]],
+        now: Conditions,
+        up: list[int],
+    ) -> None:
+        for tenant, size in tenants.items():
+            rate = size * self._users.accounts / (365 * DAY) * _activity(self._minute)
+            rate *= REMOVALS + self._users.forgetful * now.forgetting * now.rush
+            is_refused = tenant == "app" and now.every_call
+            removals = 0 if is_refused else self._poisson(rate, self._removing)
+            recent = self._recent[self._removing.choice(up)]
+            recent.count(tenant, removals, calls[tenant, "right password"])
+        self._recent[up[0]].count("app", self._poisson(now.removes, self._removing))
+        if now.undoes:
+            self._counters[up[0]][UNDONE] += now.undoes
 
     def _exhaust(self, minute: int, lost: int, saved: int, *, restarts: bool) -> None:
         """In the worst case, a node that restarts leads every shard afterwards."""
@@ -186,11 +221,16 @@ class _Vault:
             if not (is_older and name.startswith(NEWER)):
                 labelled = name.replace("{", f'{{instance="{node}",')
                 self.samples[f"quorumvault_{labelled}"][minute] = value
+        for family in () if is_older else removal_metrics(self._recent[node]):
+            for name, labels, value, *_ in family.samples:
+                pairs = "".join(f',{label}="{text}"' for label, text in labels.items())
+                self.samples[f'{name}{{instance="{node}"{pairs}}}'][minute] = int(value)
 
-    def _poisson(self, mean: float) -> int:
-        count, time = 0, self._chance.expovariate(1)
+    def _poisson(self, mean: float, chance: random.Random | None = None) -> int:
+        chance = chance or self._chance
+        count, time = 0, chance.expovariate(1)
         while time < mean:
-            count, time = count + 1, time + self._chance.expovariate(1)
+            count, time = count + 1, time + chance.expovariate(1)
         return count
 
 

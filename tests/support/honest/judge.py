@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from chaos.conformance.wire import Call
 from cluster.state_machine.restore import is_made_up
 from quorumvault import Registered, errors
-from quorumvault._protocol.record import was_used
+from quorumvault._values.record import was_used
 from tests.support.honest.vault import SignInVault
 from tests.support.sdk.effects import Killed
 from tests.support.seeded_runs.accounts import KEY, Passwords

@@ -1,5 +1,12 @@
 /* A PKCS#11 module that wraps SoftHSM and adds the restrictions that vendors document (docs/reference/hsm-devices.md
- * has the sources). Where a vendor names no return value, the one here is our choice.
+ * has most sources). Where a vendor names no return value, the one here is our choice. The other sources are:
+ *
+ * Luna only unwraps secret keys: https://github.com/ThalesGroup/pycryptoki/issues/23
+ *   https://www.thalesdocs.com/gphsm/luna/7/docs/network/Content/sdk/mechanisms/CKM_AES_KW.htm
+ * nShield's generic secrets may only derive keys: https://github.com/OpenSC/libp11/issues/499
+ * CloudHSM refuses some attributes, and may be busy:
+ *   https://docs.aws.amazon.com/cloudhsm/latest/userguide/pkcs11-attributes-interpreting.html
+ *   https://docs.aws.amazon.com/cloudhsm/latest/userguide/troubleshoot-hsm-throttling.html
  *
  * The text given to C_Initialize selects the profile. Tests inject faults through the exported
  * variables. */

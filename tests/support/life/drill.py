@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from quorumvault import AsyncVault, Locked, NotRegistered, WrongPassword
-from quorumvault._protocol.record import was_used
+from quorumvault._values.record import was_used
 from tests.support.life.judge import DELETED, LOCKED, UNUSED, Judge, Record, Restore, Secret, active
 from tests.support.life.operations import (
     LOOK_S,

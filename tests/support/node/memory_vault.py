@@ -35,7 +35,7 @@ from cluster.api import (
 )
 from cluster.host.late_copies import LateCopies
 from cluster.host.status import GroupReport, HostStatus, PeerReport
-from cluster.levels import LINK_5
+from cluster.levels import HIGHEST_LEVEL
 from cluster.membership.cluster_file import ClusterFile, NodeEntry
 from cluster.state_machine import ledger
 from cluster.state_machine.commands import Barrier, BarrierOutcome, unwrapped
@@ -166,6 +166,8 @@ class MemoryHost:
         self.jumped = False
         self.leader = 1
         self.full_ledger = False
+        self.written_level = HIGHEST_LEVEL
+        self.median_ms = None
         vault.log.hosts.append(self)
 
     def soon(self) -> None:
@@ -219,14 +221,17 @@ class MemoryHost:
     def view(self, record_id):
         return self.records.get(record_id), self.applied
 
+    def level(self):
+        return self.written_level
+
+    def median_time_ms(self):
+        return self.median_ms
+
     def vouch(self, _record_id):
         return None  # the shared log commits an entry before any host has it
 
-    def link_version(self, _peer):
-        return LINK_5
-
     def add_waiting(self, _record_id, _peer):
-        """These hosts have no late followers."""
+        """These hosts have no lagging followers."""
 
     def may_be_late(self, record_id, attempt_id, sent_after_ns):
         return self.late_copies.suspects(shard_of(record_id, SHARDS), attempt_id, sent_after_ns)

@@ -20,8 +20,10 @@ class Receiver:
         self.status = 204
         self.delay_s = 0
         self.refused = 0
+        self.max_bytes = 1 << 20
         self.unwanted_versions: set[int] = set()
         self.accepted: list[tuple[dict[str, str], bytes]] = []
+        self.targets: list[str] = []
         self.timed_events: list[tuple[float, Event]] = []
 
     @property
@@ -30,7 +32,11 @@ class Receiver:
 
     async def serve(self, request: web.BaseRequest) -> web.Response:
         body = await request.read()
+        self.targets.append(request.raw_path)
         await asyncio.sleep(self.delay_s)
+        if len(body) > self.max_bytes:
+            self.refused += 1
+            return web.Response(status=413)
         if any(b'"version":%d}' % each in body for each in self.unwanted_versions):
             self.refused += 1
             return web.Response(status=500)

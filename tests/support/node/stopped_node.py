@@ -44,7 +44,7 @@ class StoppedNode:
         self.folder = root / "node-1"
         self.config, self.data = self.folder / "node.toml", self.folder / "data"
         ports = iter(free_ports(4))
-        text = re.sub(r"^workers = .*\n", "", self.config.read_text())
+        text = re.sub(r"(?m)^workers = .*\n", "", self.config.read_text())
         self._toml = re.sub(r"(?<=127\.0\.0\.1:)\d+", lambda _: str(next(ports)), text)
         self.token = hsm_settings(node_toml.load(self.config))
         self.lines: list[str] = []

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, ClassVar, Literal
 from chaos.conformance.vault import SEATS, HonestVault
 from chaos.conformance.wire import Reply
 from cluster.state_machine.restore import restored
-from quorumvault._protocol.nodes import Endpoint
+from quorumvault._values.nodes import Endpoint
 from tests.support.sdk.effects import DEADLINE_S, EffectError, Killed
 from tests.support.sdk.rust_core import PythonCore
 from tests.support.sdk.state import State
@@ -104,8 +104,8 @@ class Client:
     def status(self):
         return self._call("status")
 
-    def delete(self, only: bytes | None = None) -> None:
-        self._call("delete", only)
+    def delete(self, only: bytes | None = None, *, final: bool = False) -> None:
+        self._call("delete", only, final)
 
     def remove_state(self, *, force: bool = False) -> None:
         self._call("remove_state", force)

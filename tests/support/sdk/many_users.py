@@ -150,6 +150,7 @@ async def use_vault(user, shared):
     await step(vault.change_password, f"old {user}", f"new {user}")
     assert await step(vault.recover, f"old {user}") is None
     assert await step(vault.recover, f"new {user}") == key
+    assert (await step(vault.recover_with_id, f"new {user}")).backup_key == key
     assert (await step(vault.status)).mine
     assert await step(vault.resume_registration) is None
     assert not await step(vault.abandon_registration)
@@ -159,6 +160,8 @@ async def use_vault(user, shared):
     assert decrypted.getvalue() == key
     by_name = shared.for_account(user, state_file=None)
     assert await step(by_name.recover, f"new {user}") == key
+    await step(vault.delete)
+    assert (await step(by_name.undo_deletion)).undone
     await step(vault.delete)
     assert (await step(by_name.status)).state != "active"
     await step(vault.remove_state)

@@ -1,43 +1,59 @@
-"""The Python SDK of release 0.9.0, from git, as the package `released_sdk`.
+"""The Python SDK of the last release, with the core that was compiled from that release's source.
 
-It is a client that shares no flow with the core, and a test can edit its source while it runs.
+`Build.of` gives a commit today's extension module, which has today's core and so hides every
+difference between the two clients.
 """
 
 from __future__ import annotations
 
-import io
-import re
+import functools
+import importlib.util
+import os
+import shutil
 import subprocess
-import tarfile
+import sys
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from quorumvault_engines import _engines
 from tests.support import ROOT
-from tests.support.releases import COMMITS
+from tests.support.machine import claim
+from tests.support.releases import COMMITS, LATEST
+from tools.bench.builds import Build
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    from types import ModuleType
 
-HELPERS = ("client", "effects", "python_flows", "served_vault")
-"""Its helpers for tests, which become modules of the package."""
-EXAMPLE = "docs/examples/conformance_client.py"
-
-
-def extract(folder: Path, commit: str = COMMITS["0.9.0"]) -> None:
-    """Write the package into this folder. It uses today's engines and conformance test."""
-    helpers = [f"tests/support/sdk/{name}.py" for name in HELPERS]
-    command = ["git", "archive", commit, "quorumvault", EXAMPLE, *helpers]
-    with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(command, cwd=ROOT))) as archive:
-        for member in archive:
-            if member.name.endswith(".py"):
-                name = re.sub(r"^(quorumvault|tests/support/sdk|docs/examples)/", "", member.name)
-                path = folder / "released_sdk" / name
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_text(_renamed(archive.extractfile(member).read().decode()))
+SOURCE = ROOT / f"target/released/sdk-{LATEST}"
+EXTENSION = SOURCE / "quorumvault_engines" / Path(_engines.__file__).name
+COMPILE = "cargo build --quiet --locked --profile quick --no-default-features --features python"
 
 
-def _renamed(source: str) -> str:
-    source = source.replace("quorumvault.conformance", "chaos.conformance")
-    # Each SDK installs a hook on its logger when it is imported, so two must not share one.
-    source = source.replace('getLogger("quorumvault")', 'getLogger("released_sdk")')
-    ours = r"(quorumvault\b|tests\.support\.sdk)"
-    return re.sub(rf'(?m)(^ *from |^ *import |"(?=quorumvault\.)){ours}', r"\1released_sdk", source)
+def build() -> Build:
+    """The release's source. Its extension is compiled once, and lacks what only a node needs."""
+    with claim("build of a released SDK"):
+        if not EXTENSION.exists():
+            SOURCE.mkdir(parents=True, exist_ok=True)
+            archive, unpack = ["git", "archive", COMMITS[LATEST]], ["tar", "-x", "-C", SOURCE]
+            subprocess.run(unpack, input=subprocess.check_output(archive, cwd=ROOT), check=True)
+            variables = {
+                "CARGO_TARGET_DIR": str(SOURCE / "target"),
+                "PYO3_PYTHON": sys.executable,
+                "PYO3_BUILD_EXTENSION_MODULE": "1",
+            }
+            subprocess.run(
+                COMPILE.split(), cwd=EXTENSION.parent, env=os.environ | variables, check=True
+            )
+            (SOURCE / "target/quick/lib_engines.so").rename(EXTENSION)
+            shutil.rmtree(SOURCE / "target")
+    return Build(source=SOURCE)
+
+
+@functools.cache
+def engines() -> ModuleType:
+    """The release's extension module, loaded beside today's."""
+    build()
+    spec = importlib.util.spec_from_file_location("released._engines", EXTENSION)
+    module = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module

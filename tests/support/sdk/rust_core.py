@@ -13,7 +13,7 @@ from cluster.transport.certificates import create_authority, issue, node_uri
 from quorumvault import errors
 from quorumvault._io.messages import Race
 from quorumvault._log import log
-from quorumvault._protocol import core
+from quorumvault._values import core
 from quorumvault_engines._engines import CoreCall, CoreMemory
 from quorumvault_engines.encoding import b64u_decode, b64u_encode
 from tests.support.sdk.effects import EffectError
@@ -85,8 +85,11 @@ class RustCore:
         status, confirmation.was_missed = self._run("confirmed-status", **asdict(confirmation))
         return status
 
-    def delete(self, only):
-        return self._run("delete", only=only and b64u_encode(only))
+    def delete(self, only, final=False):
+        return self._run("delete", only=only and b64u_encode(only), final=final)
+
+    def undo(self, since):
+        return self._run("undo", since=since)
 
     def remove_state(self, force):
         return self._run("remove-state", force=force)
@@ -111,7 +114,7 @@ class RustCore:
                 if step["error"]:
                     raise error_of(step["error"])
                 if step["outcome"]:
-                    return result_of(step["outcome"])
+                    return (core.undone_of if operation == "undo" else result_of)(step["outcome"])
                 self._start_and_cancel(step)
                 finished = self._finish_one()
         finally:

@@ -1,7 +1,7 @@
 """The fields of the client's state, for tests that read or edit one.
 
 The core alone interprets the state in the product. These types are a second reader, which refuses
-what release 0.9.0 refuses. `state_format.py` has the stored form.
+what release 0.10.0 refuses. `state_format.py` has the stored form.
 """
 
 from __future__ import annotations

@@ -48,6 +48,8 @@ def main(connection, account, state_file, dies_after, method, *passwords) -> Non
         try:
             if method == "replace":
                 report(plain(vault.register(*passwords, replace=True)))
+            elif method == "delete_finally":
+                report(plain(vault.delete(final=True)))
             else:
                 report(plain(getattr(vault, method)(*passwords)))
         except VaultError as error:

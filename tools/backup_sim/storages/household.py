@@ -6,7 +6,7 @@ The owner confirms digits or gives something up only if the client asks, or on p
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
 from quorumvault import NotRegistered
@@ -19,7 +19,6 @@ from quorumvault.backup import (
     WrongKey,
 )
 from quorumvault.backup.key.key_store import FileKeyStore
-from quorumvault.backup.key.lock_state import KEY_LOST
 from tools.backup_sim.drive import Killed
 from tools.backup_sim.home import WORKERS, Home
 from tools.backup_sim.locks import PASSWORD, Password, type_digits, type_password
@@ -32,6 +31,9 @@ if TYPE_CHECKING:
 
     from quorumvault.backup import Made
     from tools.backup_sim.device import Device
+
+KEY_LOST: Final = frozenset({"gone", "exhausted"})
+"""The answers after which only a new registration helps."""
 
 
 class Household(Home):
@@ -80,18 +82,19 @@ class Household(Home):
     # ------------------------------------------------------------ backups
 
     def back_up(self, device: Device, *, heeds_warnings: bool = True) -> None:
-        """Make the nightly backup. The owner acts on a failure, but not on every warning."""
+        """Make the nightly backup. The owner acts on a lost key, but not on every warning."""
         try:
             made = self._create(device)
         except KeyReplaced:
             self.recover(device)
             made = self._create(device)
         replaced = any(notice.code == "key-replaced" for notice in made.notices)
-        code = made.lock and made.lock.code
-        if code in KEY_LOST and not replaced:
+        at_risk = made.lock is not None and made.lock.safety == "at-risk"
+        is_lost = at_risk and made.lock is not None and made.lock.code in KEY_LOST
+        if is_lost and not replaced:
             self.say(f"{device}: is told that the vault has lost its key")
             self.change_password(device)
-        elif code in KEY_LOST or (heeds_warnings and (replaced or code == "replaced")):
+        elif is_lost or (heeds_warnings and (replaced or at_risk)):
             self.recover(device)
 
     def _create(self, device: Device) -> Made:
@@ -115,16 +118,16 @@ class Household(Home):
             replace(self.night + device.keep_days)
             raise
         replace(self.night + device.keep_days)
-        key, code = self._key_of(device), made.lock and made.lock.code
-        if code == "unknown":
-            raise AssertionError(f"this vault always answers, but the client reports {made.lock}")
-        if code in KEY_LOST:
+        key, lock = self._key_of(device), made.lock
+        if lock is not None and lock.code == "unknown":
+            raise AssertionError(f"this vault always answers, but the client reports {lock}")
+        if lock is not None and lock.safety == "at-risk":
             self.commands["create, exit code 9"] += 1
             return made
         promise = Promise(
             made.backup_id, self.night, storage, key, device.name, made.device, dict(device.files)
         )
-        self.promises.add(promise, record_replaced=code == "replaced")
+        self.promises.add(promise)
         self.commands[f"create{', key given up' * self.promises.is_given_up(promise)}"] += 1
         return made
 
@@ -228,13 +231,19 @@ class Household(Home):
             self.promises.give_up_password(STORAGES, self.keys)
         with self.open(device) as backup:
             before, key = backup.status(ask_vault=True), self._key_of(device)
+            disable = partial(
+                backup.disable,
+                delete_copies=delete_copies,
+                delete_vault_key=delete_vault_key,
+                no_other_device=True,  # the client must spare those that the storage shows
+            )
             try:
-                backup.disable(delete_copies=delete_copies, delete_vault_key=delete_vault_key)
+                disable()
             except AlreadyEnabled:
                 self.say(f"{device}: is told that it has the last copy of its key")
                 is_lost = before.lock and before.lock.code in KEY_LOST
                 (self.change_password if is_lost else self.recover)(device)
-                backup.disable(delete_copies=delete_copies, delete_vault_key=delete_vault_key)
+                disable()
         if key and before.lock and before.lock.code in KEY_LOST and not delete_vault_key:
             self.promises.renew_password(key)  # the owner did not give up this last copy
         self.promises.turn_off(device.name)
@@ -244,5 +253,5 @@ class Household(Home):
     def lose_record(self) -> None:
         """The vault destroys the key. No client can prevent that, but it must report it."""
         self.say("the vault loses the record")
-        self.record.key = self.record.registration_id = None
+        self.record.lose_key()
         self.promises.give_up_password(STORAGES, self.keys)

@@ -4,9 +4,9 @@ The invariant: a backup that a command has reported as complete opens with the c
 with digits that its owner has confirmed, until its owner has explicitly given it up or it has
 expired.
 
-An owner gives up either backups, or the password's way to some keys. A device that still has such
-a key goes on using it, and is told only that the vault's record was `replaced`. Its new backups
-count as given up too. Any other report of a complete backup promises that its key can be recovered.
+An owner can give up two things: the backups themselves, or the ability to recover some keys with
+the password. If a command later reports a complete backup under such a key, the password must
+recover that key again.
 """
 
 from __future__ import annotations
@@ -73,11 +73,10 @@ class Promises:
         has_no_password = (promise.storage, promise.key) in self._without_password
         return has_no_password and promise.key not in self.digits
 
-    def add(self, promise: Promise, *, record_replaced: bool) -> None:
-        """A command has reported a complete backup, perhaps with a warning about the record."""
+    def add(self, promise: Promise) -> None:
+        """A command has reported a complete backup."""
         self._made.append(promise)
-        if not record_replaced:
-            self._without_password.discard((promise.storage, promise.key))
+        self._without_password.discard((promise.storage, promise.key))
 
     def replace(self, device: str, storage: str, expires: int) -> None:
         """A device has stored a backup, which replaces its earlier ones in that storage only."""

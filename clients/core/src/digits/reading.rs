@@ -144,11 +144,16 @@ fn in_ascii(line: &str) -> Zeroizing<Vec<u8>> {
         if character.is_ascii() {
             text.push(character as u8);
         } else {
-            let rows = STAND_INS.partition_point(|(first, _)| *first <= character.into());
-            text.extend(STAND_INS[rows - 1].1.bytes());
+            text.extend(stand_in(character).bytes());
         }
     }
     text
+}
+
+/// The entry of `STAND_INS` for a character that is not ASCII.
+pub(crate) fn stand_in(character: char) -> &'static str {
+    let rows = STAND_INS.partition_point(|(first, _)| *first <= character.into());
+    STAND_INS[rows - 1].1
 }
 
 fn digit(character: u8) -> u8 {

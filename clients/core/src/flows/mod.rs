@@ -16,6 +16,8 @@ mod sealing;
 mod start;
 mod succession;
 mod typed_password;
+#[cfg(not(target_family = "wasm"))]
+mod undo;
 mod upload;
 
 use crate::account_name::NameCheck;
@@ -32,7 +34,9 @@ use crate::session::{Caller, Session};
 use crate::storage;
 use crate::task::{Operation, Outcome, Registered, Replace, Task};
 use crate::transport::Transport;
+use crate::weak_password;
 use ending::end;
+use record::Deletion;
 use succession::Account;
 
 /// Twice the time of a leader election between continents.
@@ -76,13 +80,13 @@ async fn perform(
             allow_weak_password,
         } => {
             let password = Password::of(&password)?;
-            if backup_key.is_none() && !allow_weak_password {
-                password.refuse_weak()?;
-            }
             let key = match backup_key {
                 Some(key) => checked_key(key)?,
                 None => crypto::random::<32>()?[..].into(),
             };
+            if !allow_weak_password {
+                weak_password::refuse(&password)?;
+            }
             Outcome::Registered(register(account.await?, &password, &key, replace).await?)
         }
         Operation::Recover { password } => {
@@ -96,7 +100,7 @@ async fn perform(
         } => {
             let (old, new) = (Password::of(&password)?, Password::of(&new_password)?);
             if !allow_weak_password {
-                new.refuse_weak()?;
+                weak_password::refuse(&new)?;
             }
             Outcome::Registered(account.await?.change_password(&old, &new).await?)
         }
@@ -119,12 +123,19 @@ async fn perform(
                 .await?;
             Outcome::ConfirmedStatus { status, was_missed }
         }
-        Operation::Delete { only } => {
+        Operation::Delete { only, is_final } => {
             let account = account.await?;
             name_checks(account).for_each(|check| check.destroys_key = true);
-            account.delete(only).await?;
+            let deletion = if is_final {
+                Deletion::Final
+            } else {
+                Deletion::Ordinary
+            };
+            account.delete(only, deletion).await?;
             Outcome::Deleted
         }
+        #[cfg(not(target_family = "wasm"))]
+        Operation::Undo { since } => Outcome::Status(undo::undo(account.await?, since).await?),
         Operation::RemoveState { force } => {
             storage::remove(host, &caller.memory, force).await?;
             Outcome::StateRemoved

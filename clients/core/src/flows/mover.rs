@@ -10,6 +10,7 @@ use subtle::ConstantTimeEq;
 
 use super::agreement::agreed_record;
 use super::ending::end;
+use super::record::Deletion;
 use super::registration::{Origin, USED_SINCE};
 use super::sealing::{self, Condition};
 use super::upload;
@@ -27,8 +28,6 @@ use crate::wire::RecordState;
 
 /// A call that has its result waits no longer for the previous vault, which may be switched off.
 pub(super) const CLEAN_UP_MS: Millis = 8_000;
-/// The reason of a deletion when the account's key is in the new vault.
-const MOVED: &str = "moved";
 const LEFT: &str = "The previous vault also keeps a key for this account. It may be another one, \
                     so it was not deleted. Update the app on all devices of the account.";
 
@@ -210,7 +209,7 @@ impl Mover<'_> {
                 || self.has_released(&left, key)
                 || (password.is_none() && self.is_own(&old));
             match password.zip(key) {
-                _ if is_copy => self.erase_old(&old, MOVED).await?,
+                _ if is_copy => self.erase_old(&old, Deletion::Moved).await?,
                 Some((password, key)) if self.may_guess(&old) => {
                     match self.erase_if_equal(password, key).await {
                         // The next login compares the keys.
@@ -278,16 +277,17 @@ impl Mover<'_> {
         let old = self.read_old().await?;
         match old.registration_id {
             None => {}
-            left if left == equal => self.erase_old(&old, MOVED).await?,
+            left if left == equal => self.erase_old(&old, Deletion::Moved).await?,
             Some(_) => self.new.host.warn(LEFT),
         }
         Ok(())
     }
 
     /// Deletes the previous vault's record as it was seen; a node may only pretend to.
-    pub async fn erase_old(&mut self, seen: &Status, reason: &str) -> Result<()> {
+    pub async fn erase_old(&mut self, seen: &Status, deletion: Deletion) -> Result<()> {
+        let confirm = deletion == Deletion::Final; // no read shows whether a key is only hidden
         for _ in 0..MAJORITY {
-            let result = record::erase(self.enter_old(), seen.era, reason, false).await;
+            let result = record::erase(self.enter_old(), seen, deletion, confirm).await;
             let answered = self.leave_old(result).await?;
             if self.read_old().await?.state == RecordState::None {
                 return Ok(());

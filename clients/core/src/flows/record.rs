@@ -17,6 +17,7 @@ use crate::wire::{DeletionAnswer, RecordAnswer, RecordState, RegistrationState};
 
 /// A restore adds a multiple of this to every era, also to that of an account without a record.
 const ERAS_PER_EPOCH: u64 = 1 << 40;
+const OTHER_REGISTRATION: &str = "the account has another registration now; read its status again";
 
 /// Whether a record with this era ever had a key, or was deleted.
 pub(super) fn was_used(era: u64) -> bool {
@@ -134,7 +135,7 @@ pub(super) async fn status_at(session: &mut Session, count: usize) -> Result<Vec
         .collect())
 }
 
-async fn read_at(session: &mut Session, count: usize) -> Result<Vec<RecordAnswer>> {
+pub(super) async fn read_at(session: &mut Session, count: usize) -> Result<Vec<RecordAnswer>> {
     let mut seats = Seats::new(count);
     seats.confirmed_by = 2;
     let answers: Vec<Checked<RecordAnswer>> = seats
@@ -156,7 +157,7 @@ pub(super) async fn read_at_two(session: &mut Session) -> Result<Vec<RecordAnswe
     Ok(records)
 }
 
-async fn try_to_read(
+pub(super) async fn try_to_read(
     session: &mut Session,
     besides: Option<Source>,
 ) -> Result<Option<Checked<RecordAnswer>>> {
@@ -268,39 +269,70 @@ pub(super) fn describe(state: &State, record: &RecordAnswer) -> Status {
         abandoned_is_active,
         #[cfg(not(target_family = "wasm"))]
         record_id: record.record_id,
+        #[cfg(not(target_family = "wasm"))]
+        deleted: record.deleted,
+        #[cfg(not(target_family = "wasm"))]
+        undone: record.undone,
     }
 }
 
-/// Erases the record, if `only` is none or its active registration.
-pub(super) async fn delete(session: &mut Session, only: Option<Id>) -> Result<()> {
-    let now = status(session).await?;
-    require_active(&now, only)?;
-    erase(session, now.era, "", true).await.map(drop)
+/// What a deletion asks of the vault (client.md, A final deletion).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deletion {
+    /// The vault may hide the key, so that the tenant's backend can bring it back.
+    Ordinary,
+    /// The vault erases the key, even if it is hidden.
+    Final,
+    /// The key is in the new vault. The nodes make this deletion final, and their event says why.
+    Moved,
 }
 
-pub(super) fn require_active(now: &Status, only: Option<Id>) -> Result<()> {
-    if only.is_none() || only == now.registration_id {
+/// Deletes the record, unless `only` names another registration.
+pub(super) async fn delete(
+    session: &mut Session,
+    only: Option<Id>,
+    deletion: Deletion,
+) -> Result<()> {
+    let now = status(session).await?;
+    require_named(&session.state, &now, only, deletion)?;
+    erase(session, &now, deletion, true).await.map(drop)
+}
+
+/// Refuses to delete another registration than `only`. An empty record may hide that one.
+pub(super) fn require_named(
+    state: &State,
+    now: &Status,
+    only: Option<Id>,
+    deletion: Deletion,
+) -> Result<()> {
+    let is_empty = now.state == RecordState::None && is_unfinished_or_none(state, now.pending);
+    if only.is_none() || only == now.registration_id || (deletion == Deletion::Final && is_empty) {
         return Ok(());
     }
-    Err(ErrorKind::Conflict
-        .error("the account has another registration now; read its status again"))
+    Err(ErrorKind::Conflict.error(OTHER_REGISTRATION))
 }
 
-/// Erases the record if it is still in this era, which makes the request safe to repeat.
+/// False for any registration but one that this device has begun and not finished.
+fn is_unfinished_or_none(state: &State, id: Option<Id>) -> bool {
+    let open = state.registration.as_ref().map(|each| each.registration_id);
+    [None, open, state.abandoned].contains(&id)
+}
+
+/// Deletes the record as it was `seen`. Its era makes the request safe to repeat.
 ///
-/// `reason` is for the vault's events, and may be empty. Returns the endpoint that answered.
-/// Only a caller that reads the record at several data centers afterwards needs no `confirm`.
+/// Returns the endpoint that answered. A caller needs no `confirm` if it reads the record at
+/// several data centers afterwards, and the deletion is not final.
 pub(super) async fn erase(
     session: &mut Session,
-    era: u64,
-    reason: &str,
+    seen: &Status,
+    deletion: Deletion,
     confirm: bool,
 ) -> Result<usize> {
     if let Some(saved) = session
         .state
         .registration
         .clone()
-        .filter(|_| !was_used(era))
+        .filter(|_| !was_used(seen.era))
     {
         // A PUT with the signature may still be on its way. Only the end of the era stops it, and
         // the deletion of an empty record ends none. One node could pretend to store it.
@@ -312,11 +344,7 @@ pub(super) async fn erase(
             }
         }
     }
-    let path = match reason {
-        "" => format!("/v1/record?era={era}"),
-        _ => format!("/v1/record?era={era}&reason={reason}"),
-    };
-    let sent = send_deletion(session, &Request::new("DELETE", path), era, confirm).await;
+    let sent = send_deletion(session, seen, deletion, confirm).await;
     let source = sent.map_err(|error| match error.kind {
         ErrorKind::Unavailable { .. } => error.and("The key may have been deleted"),
         _ => error,
@@ -328,36 +356,62 @@ pub(super) async fn erase(
     Ok(source.endpoint)
 }
 
-/// One node can pretend to delete. If another one still shows the record, the others delete.
+/// One node can pretend to delete, so a second data center may have to delete too.
 async fn send_deletion(
     session: &mut Session,
-    request: &Request,
-    era: u64,
+    seen: &Status,
+    deletion: Deletion,
     mut confirm: bool,
 ) -> Result<Source> {
-    let mut any_node = AnyNode::new();
+    let (mut any_node, mut era) = (AnyNode::new(), seen.era);
+    let reason = if deletion == Deletion::Moved {
+        "&reason=moved"
+    } else {
+        ""
+    };
     loop {
-        let answer = any_node.ask(session, request).await?;
+        let mut request = Request::new("DELETE", format!("/v1/record?era={era}{reason}"));
+        request.is_final = deletion == Deletion::Final;
+        let answer = any_node.ask(session, &request).await?;
         session.check_with(&answer, &|done: &DeletionAnswer| {
             (done.state != RecordState::None).then_some("says that the deleted key is still there")
         })?;
-        if !confirm || !is_still_there(session, answer.source, era).await? {
+        if !confirm {
             return Ok(answer.source);
+        }
+        match era_to_repeat(session, answer.source, seen, deletion).await? {
+            Some(next) => era = next,
+            None => return Ok(answer.source),
         }
         (any_node.besides, confirm) = (vec![answer.source.node_and_seat()], false);
     }
 }
 
-/// Whether another data center than the one that has deleted the record still shows it.
-async fn is_still_there(session: &mut Session, deleted_at: Source, era: u64) -> Result<bool> {
-    let Some(second) = try_to_read(session, Some(deleted_at)).await? else {
+/// Reads the record at another data center, and returns the era for a second DELETE, if any.
+async fn era_to_repeat(
+    session: &mut Session,
+    deleted_at: Source,
+    seen: &Status,
+    deletion: Deletion,
+) -> Result<Option<u64>> {
+    let Some(Checked { value: second, .. }) = try_to_read(session, Some(deleted_at)).await? else {
         let warning = "No second data center has confirmed the deletion. Delete again to be sure";
         session.host.warn(warning);
-        return Ok(false);
+        return Ok(None);
     };
-    if second.value.era < era {
+    if second.era < seen.era {
         let what = "two data centers disagree on the era of the record; delete again";
         return Err(ErrorKind::Conflict.error(what));
     }
-    Ok(second.value.state != RecordState::None || second.value.pending.is_some())
+    let pending = second.pending.map(|each| each.registration_id);
+    if deletion != Deletion::Final {
+        return Ok((second.state != RecordState::None || pending.is_some()).then_some(seen.era));
+    }
+    // The first node may only have hidden the key. The new era would not protect a newer key.
+    let is_known = |id, seen| id == seen || is_unfinished_or_none(&session.state, id);
+    if is_known(second.registration_id, seen.registration_id) && is_known(pending, seen.pending) {
+        return Ok(Some(second.era));
+    }
+    session.nodes.ask_last(deleted_at.endpoint); // it may have concealed that registration
+    Err(ErrorKind::Conflict.error(OTHER_REGISTRATION))
 }

@@ -182,8 +182,11 @@ async fn signed(
         };
         let answered = seats.poll(session, request, &mut read).await?;
         if let Some(positions) = agreeing(&starts) {
-            for (position, Checked { source, .. }) in starts.iter().enumerate() {
-                if !positions.contains(&position) {
+            let agreed = starts[positions[0]].value;
+            for (position, Checked { value, source }) in starts.iter().enumerate() {
+                // An honest node names another era if the record changes between the answers.
+                let has_changed = value.record_id == agreed.record_id && value.era != agreed.era;
+                if !positions.contains(&position) && !has_changed {
                     let flaw = session.tampered(source, "disagrees with three other data centers");
                     leave_out(session, source, &flaw);
                 }

@@ -6,7 +6,7 @@
 
 use super::discovery::discover;
 use super::mover::{CLEAN_UP_MS, Mover};
-use super::record::{self, was_used};
+use super::record::{self, Deletion, was_used};
 use super::registration::Origin;
 use super::sealing::{self, Condition};
 use super::{recovery, registration, typed_password};
@@ -80,6 +80,10 @@ impl Account {
                 });
             }
             new = mover.read_new().await?; // another device may have moved it between the reads
+            #[cfg(not(target_family = "wasm"))]
+            if !was_used(new.era) {
+                new.deleted = old.deleted;
+            }
         }
         new = record::with_content_compared(mover.new, new).await?;
         let progress = mover.progress();
@@ -257,27 +261,31 @@ impl Account {
     }
 
     /// Erases the key in both vaults: in the previous one first, so that a kill leaves no copy.
-    pub async fn delete(&mut self, only: Option<Id>) -> Result<()> {
+    pub async fn delete(&mut self, only: Option<Id>, deletion: Deletion) -> Result<()> {
         let Some(mut mover) = self.mover().await? else {
-            if let Err(error) = self.erase_old_again(only).await {
+            if let Err(error) = self.erase_old_again(only, deletion).await {
                 self.new.host.warn(format!(
                     "The previous vault was not checked for a key of this account: {error}"
                 ));
             }
-            return record::delete(&mut self.new, only).await;
+            return record::delete(&mut self.new, only, deletion).await;
         };
         let (new, old) = (mover.read_new().await?, mover.read_old().await?);
-        record::require_active(if was_used(new.era) { &new } else { &old }, only)?;
-        if only.is_none() || only == old.registration_id || is_empty(&old) || mover.is_own(&old) {
-            mover.erase_old(&old, "").await?;
+        if was_used(new.era) {
+            record::require_named(&mover.new.state, &new, only, deletion)?;
+        } else {
+            record::require_named(&mover.old.state, &old, only, deletion)?;
         }
-        record::erase(mover.new, new.era, "", true).await?;
+        if only.is_none() || only == old.registration_id || is_empty(&old) || mover.is_own(&old) {
+            mover.erase_old(&old, deletion).await?;
+        }
+        record::erase(mover.new, &new, deletion, true).await?;
         mover.close_old(Move::default(), false);
         Ok(())
     }
 
     /// After a finished move, an old app or a restore may have put a key into the previous vault.
-    async fn erase_old_again(&mut self, only: Option<Id>) -> Result<()> {
+    async fn erase_old_again(&mut self, only: Option<Id>, deletion: Deletion) -> Result<()> {
         let Some(mut both) = self.both() else {
             return Ok(());
         };
@@ -285,11 +293,16 @@ impl Account {
         let old = both.read_old().await?;
         let is_copy =
             old.registration_id.is_some() && old.registration_id == both.progress().source;
-        let is_ours = is_copy || is_empty(&old);
-        if only.is_none() || (is_ours && both.read_new().await?.registration_id == only) {
-            both.erase_old(&old, "").await?;
+        if only.is_some() {
+            if !is_copy && !is_empty(&old) {
+                return Ok(());
+            }
+            let new = both.read_new().await?;
+            if record::require_named(&both.new.state, &new, only, deletion).is_err() {
+                return Ok(());
+            }
         }
-        Ok(())
+        both.erase_old(&old, deletion).await
     }
 }
 

@@ -157,18 +157,36 @@ pub fn passkey(choices: &[u8]) -> Value {
 pub fn misuse(choices: &[u8]) -> Value {
     let mut dice = Dice(choices);
     let ops = [
-        "encrypt", "decrypt", "start", "step", "feed", "finish", "close", "stretch", "key_id",
+        "encrypt",
+        "decrypt",
+        "start",
+        "encrypt_framing",
+        "decrypt_framing",
+        "step",
+        "feed",
+        "finish",
+        "read_header",
+        "next_segment",
+        "close",
+        "stretch",
+        "key_id",
     ];
     let task =
         json!({"operation": {"type": "status"}, "connection": {"current": vault_file(CURRENT)}});
-    let opening = json!({"op": dice.one_of(&ops[..3]), "task": task});
+    let opening = json!({"op": dice.one_of(&ops[..5]), "task": task});
     let opened = ask(&opening, &KEY).0;
     let mut handles = vec![opened["ok"]["handle"].clone()];
     for _ in 0..dice.below(8) {
         // The handle is not damaged, because another number may belong to another test.
         let handle = dice.one_of(&handles);
         let mut request = format!(r#"{{"handle":{handle},"#).into_bytes();
-        let fields = json!({"op": dice.one_of(&ops), "input": {"now_ms": 0}, "task": task});
+        let fields = json!({
+            "op": dice.one_of(&ops),
+            "input": {"now_ms": 0},
+            "task": task,
+            "length": dice.one_of(&[0, 16, (1 << 20) - 56, (1 << 20) - 16, u64::MAX]),
+            "last": dice.rarely(2),
+        });
         request.extend(dice.perhaps_damaged(3, fields).bytes().skip(1));
         if dice.rarely(8) {
             request.extend(dice.bytes());

@@ -68,7 +68,7 @@ struct Reply {
 }
 
 /// The release of this package. It runs only with the core of the same release.
-private let version = "0.10.0"
+private let version = "0.11.0"
 private let isCoreOfSameRelease = (try? invoke(["op": "version"], data: Data()).value(String.self)) == version
 
 /// Performs a request, and throws its error.

@@ -33,6 +33,8 @@ public struct Registered: Decodable, Sendable {
     public let backupKey: BackupKey
     /// Its id, and whether it is confirmed.
     public let registration: Registration
+    /// The id of that registration, under the same name as in ``Recovered``.
+    public var registrationID: RegistrationID { registration.id }
 
     /// For the fakes in an app's tests.
     public init(backupKey: BackupKey, registration: Registration) {

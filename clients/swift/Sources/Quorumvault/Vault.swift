@@ -6,10 +6,12 @@ import Foundation
 /// is as safe as a kill: the next ``recover(password:)`` with the same password continues the guess, and an
 /// interrupted registration waits for ``resumeRegistration()``. Every method can throw a ``VaultError``.
 public struct Vault: Sendable {
-    /// Which active key a registration may destroy.
+    /// Which active key a registration may replace.
     public enum Replace: String, Sendable {
         /// None: the registration succeeds only if the account has no key.
         case nothing
+        /// Only the very key that is being stored, if it was registered or recovered with this device's state.
+        case same
         /// A key that was registered with this device's state, or the same key as was recovered with it.
         case own
         /// Any key. Ask the user first: the backups under it become unreadable.
@@ -41,21 +43,23 @@ public struct Vault: Sendable {
 
     /// Keeps `backupKey` under `password`. Without a key, it makes a random one.
     ///
-    /// `replace` says which earlier key may be destroyed, and with it the backups under that key. To keep the key, use
-    /// ``changePassword(from:to:)``. If the vault is unavailable, continue with ``resumeRegistration()``.
+    /// `replace` says which earlier key may be replaced. The default destroys no key, and lets a device that has the
+    /// key reset a forgotten password. If the vault is unavailable, continue with ``resumeRegistration()``.
     ///
-    /// For a new key, a password is refused if it has fewer than four characters or is among the most common ones.
+    /// A password that is too easy to guess is refused, and ``VaultError/weakPassword`` says why.
     public func register(
-        password: String, backupKey: BackupKey? = nil, replace: Replace = .nothing
+        password: String, backupKey: BackupKey? = nil, replace: Replace = .same
     ) async throws -> Registered {
         try await register(password: password, backupKey: backupKey, replace: replace, allowWeakPassword: false)
     }
 
-    /// Keeps `backupKey` under `password`. With `allowWeakPassword`, that may be very short or common.
+    /// Keeps `backupKey` under `password`. With `allowWeakPassword`, that may be weak.
     public func register(
-        password: String, backupKey: BackupKey? = nil, replace: Replace = .nothing, allowWeakPassword: Bool
+        password: String, backupKey: BackupKey? = nil, replace: Replace = .same, allowWeakPassword: Bool
     ) async throws -> Registered {
-        try await call([
+        // A new key is never the same, and `nothing` tells the slower of two devices why it has lost.
+        let replace = replace == .same && backupKey == nil ? .nothing : replace
+        return try await call([
             "type": "register", "password": password, "backup_key": backupKey?.data.base64URL,
             "replace": replace.rawValue, "allow_weak_password": allowWeakPassword,
         ])
@@ -74,7 +78,7 @@ public struct Vault: Sendable {
         try await changePassword(from: password, to: newPassword, allowWeakPassword: false)
     }
 
-    /// Keeps the same key under a new password. Only with `allowWeakPassword` may that be very short or common.
+    /// Keeps the same key under a new password. Only with `allowWeakPassword` may that be weak.
     @discardableResult
     public func changePassword(
         from password: String, to newPassword: String, allowWeakPassword: Bool
@@ -106,9 +110,28 @@ public struct Vault: Sendable {
         try await call(["type": "status"])
     }
 
-    /// Deletes the account's key for ever. With `only`, another registration is a ``VaultError/Kind/conflict``.
+    /// Deletes the account's key. Your backend can undo that for a week.
+    ///
+    /// With `only`, another registration is a ``VaultError/Kind/conflict``. With nil, the call deletes any key, also
+    /// that of another device.
     public func delete(only: RegistrationID? = nil) async throws {
-        let _: Opaque = try await call(["type": "delete", "only": only])
+        try await delete(registration: only, final: false)
+    }
+
+    /// Deletes any key. With `final`, nobody can bring it back, or a key that was deleted earlier.
+    ///
+    /// Use this if the password or the key has leaked.
+    public func delete(final: Bool) async throws {
+        try await delete(registration: nil, final: final)
+    }
+
+    /// Deletes the key only if it has this registration. A `final` deletion also accepts an account without a key.
+    public func delete(only: RegistrationID, final: Bool) async throws {
+        try await delete(registration: only, final: final)
+    }
+
+    private func delete(registration: RegistrationID?, final: Bool) async throws {
+        let _: Opaque = try await call(["type": "delete", "only": registration, "final": final])
     }
 
     /// Removes this device's state, for example when it is damaged or the user signs out.

@@ -49,7 +49,7 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         case mistypedDigits(positions: [Int])
         /// The file was changed or truncated, or the key or the associated data is another.
         case damagedFile
-        /// An argument is not allowed, such as an empty password.
+        /// An argument is not allowed, such as an empty password, or one that ``VaultError/weakPassword`` explains.
         case invalidArgument
         /// This library has a fault, unless ``VaultError/isDeviceFailure`` is true.
         case `internal`
@@ -79,6 +79,16 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         case certificateDates = "certificate-dates"
     }
 
+    /// Why a new password is too easy to guess.
+    public enum WeakPassword: String, Sendable {
+        /// It has fewer than four characters.
+        case tooShort = "too-short"
+        /// It only repeats one character.
+        case repeated
+        /// It is among the passwords that a thief tries first.
+        case common
+    }
+
     /// Whether a call counted a guess.
     public enum Charged: String, Decodable, Sendable {
         case yes, no, unknown
@@ -103,6 +113,8 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
     public private(set) var isDeviceFailure = false
     /// If the vault is unavailable: what keeps this device from most nodes, and is unlikely to pass with time.
     public private(set) var obstacle: Obstacle?
+    /// The kind is ``Kind/invalidArgument`` because the new password is weak. Ask the user for another one.
+    public private(set) var weakPassword: WeakPassword?
     /// What the app's store, token function or file reader threw.
     public let underlying: (any Error)?
 
@@ -113,7 +125,7 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
     public init(
         _ kind: Kind, _ description: String, charged: Charged = .no, storageReason: StorageReason? = nil,
         isOtherAccount: Bool = false, isDeviceFailure: Bool = false, obstacle: Obstacle? = nil,
-        underlying: (any Error)? = nil
+        weakPassword: WeakPassword? = nil, underlying: (any Error)? = nil
     ) {
         self.kind = kind
         self.description = description
@@ -122,6 +134,7 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         self.isOtherAccount = isOtherAccount
         self.isDeviceFailure = isDeviceFailure
         self.obstacle = obstacle
+        self.weakPassword = weakPassword
         self.underlying = underlying
     }
 
@@ -133,6 +146,7 @@ public struct VaultError: LocalizedError, CustomStringConvertible, Sendable {
         isOtherAccount = error.otherAccount == true
         isDeviceFailure = error.kind == "device"
         obstacle = error.obstacle.flatMap(Obstacle.init)
+        if error.kind == "weak-password" { weakPassword = error.reason.flatMap(WeakPassword.init) }
         charged = error.charged
         requestID = error.requestId
         node = error.node
@@ -178,7 +192,7 @@ struct CoreError: Decodable {
         case "token-failed": .tokenFailed
         case "mistyped-digits": .mistypedDigits(positions: positions ?? [])
         case "damaged-file": .damagedFile
-        case "invalid-argument": .invalidArgument
+        case "invalid-argument", "weak-password": .invalidArgument
         default: .internal
         }
     }

@@ -55,6 +55,21 @@ final class QuorumvaultTests: XCTestCase {
         XCTAssertEqual(["hunter2", "- 173\n", "173, 173", "ra2tra2t"].filter { printed.contains($0) }, [])
     }
 
+    func testAWeakPasswordIsAnInvalidArgumentWithAReason() async throws {
+        let connection = try Connection(text: connectionFile, platformTrust: true)
+        let vault = Vault(connection: connection, store: FileStore(file("state"))) { _ in "token" }
+        let reasons: [String: VaultError.WeakPassword] = ["1": .tooShort, "777777": .repeated, "Пароль": .common]
+        for (password, reason) in reasons {
+            do {
+                _ = try await vault.register(password: password, backupKey: BackupKey(Data(count: 32)))
+                XCTFail("the password was accepted")
+            } catch let error as VaultError {
+                XCTAssertEqual(error.kind, .invalidArgument)
+                XCTAssertEqual(error.weakPassword, reason)
+            }
+        }
+    }
+
     func testNoMoreComputationsRunAtOnceThanThereAreCores() async throws {
         let cores = ProcessInfo.processInfo.activeProcessorCount
         let places = DispatchSemaphore(value: cores)

@@ -15,6 +15,7 @@ const FEATURES = [
   "signed-shares",
   "one-proof",
   "second-opinions",
+  "final-deletion",
 ];
 
 const OUTCOMES = {
@@ -102,7 +103,7 @@ async function operate(vault, task) {
     case "status":
       return { guesses_remaining: (await vault.status()).guessesRemaining };
     case "delete":
-      await vault.delete();
+      await vault.delete({ final: task.final });
       return {};
     default:
       throw new Error(`unknown operation ${task.operation}`);

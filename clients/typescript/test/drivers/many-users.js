@@ -49,7 +49,7 @@ async function open(user) {
 }
 
 async function useVault(vault, user, backupKey) {
-  await vault.register(user, { backupKey });
+  await vault.register(user, { backupKey, allowWeakPassword: true });
   await assert.rejects(vault.recover("wrong"), sdk.WrongPasswordError);
   await vault.changePassword(user, "a new one");
   const [recovered] = await Promise.all([vault.recover("a new one"), vault.status()]);

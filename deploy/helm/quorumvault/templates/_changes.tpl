@@ -19,7 +19,7 @@ cannot see these, because the volumes belong to the running pod. `helm template`
     {{- fail (printf "Helm cannot grow the volume from %s to %s. Run this, and then upgrade again:\n  %s &&\n  %s" $old $new $grow $release) }}
   {{- end }}
   {{- $class := $data.storageClassName | default "" }}
-  {{- if or (ne $class $.Values.persistence.storageClass) (ne (eq (len $claims) 2) $.Values.hsm.softhsm) }}
+  {{- if or (ne $class $.Values.persistence.storageClass) (ne (eq (len $claims) 2) (eq (include "quorumvault.softhsm" $) "true")) }}
     {{- fail "persistence.storageClass and hsm.softhsm cannot change for a node: set them back, or replace the node" }}
   {{- end }}
 

@@ -10,7 +10,7 @@
 {{- end }}
 
 {{- define "quorumvault.provision" -}}
-quorumvault-local provision{{ if .Values.hsm.softhsm }} --init-token{{ end }}
+quorumvault-local provision{{ if include "quorumvault.softhsm" . }} --init-token{{ end }}
 {{- end }}
 
 {{- define "quorumvault.nodeToml" -}}

@@ -25,6 +25,17 @@ without the values that release 0.3.0 lacks, which is why they are read as (.Val
 {{- get $byId $id | toJson }}
 {{- end }}
 
+{{/* Not empty for SoftHSM. A new site must choose, because an upgrade cannot change a node's volumes. */}}
+{{- define "quorumvault.softhsm" -}}
+{{- if kindIs "bool" .Values.hsm.softhsm }}
+  {{- ternary "true" "" .Values.hsm.softhsm }}
+{{- else if .Release.IsUpgrade -}}
+  true
+{{- else }}
+  {{- fail "hsm.softhsm is not set: set it to false and hsm.module to your HSM's PKCS#11 library, or to true for a test or for a site that already has SoftHSM" }}
+{{- end }}
+{{- end }}
+
 {{- define "quorumvault.tokenLabel" -}}
 {{ .Values.hsm.tokenLabel | default (printf "seat-%v" (include "quorumvault.entry" . | fromJson).seat) }}
 {{- end }}

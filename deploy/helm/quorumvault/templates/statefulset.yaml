@@ -38,8 +38,11 @@ spec:
               home=/var/lib/quorumvault
               if [ ! -e $home/data ]; then
                 cp /etc/quorumvault/config/cluster.json $home && sync $home/cluster.json $home || exit
+                if [ -e /etc/quorumvault/config/withdrawn.json ]; then
+                  cp /etc/quorumvault/config/withdrawn.json $home && sync $home/withdrawn.json $home || exit
+                fi
               fi
-              {{- if and .Values.maintenance .Values.hsm.softhsm }}
+              {{- if and .Values.maintenance (include "quorumvault.softhsm" .) }}
               mkdir -p /var/lib/quorumvault-token/tokens
               {{- end }}
               exec "$@"
@@ -64,7 +67,7 @@ spec:
           resources: {{ toJson .Values.resources }}
           {{- include "quorumvault.nodeContainer" . | nindent 10 }}
             - {name: data, mountPath: /var/lib/quorumvault}
-            {{- if .Values.hsm.softhsm }}
+            {{- if include "quorumvault.softhsm" . }}
             - {name: token, mountPath: /var/lib/quorumvault-token}
             {{- end }}
             {{- if .Values.maintenance }}
@@ -72,7 +75,7 @@ spec:
             {{- end }}
   volumeClaimTemplates:
     {{- range $name, $size := dict "data" .Values.persistence.size "token" "1Gi" }}
-    {{- if or (eq $name "data") $.Values.hsm.softhsm }}
+    {{- if or (eq $name "data") (include "quorumvault.softhsm" $) }}
     - metadata: {name: {{ $name }}}
       spec:
         accessModes: [ReadWriteOnce]

@@ -11,7 +11,7 @@ enum Driver {
     static let features = [
         "token-renewal", "sign-in", "password-change", "failing-state",
         "second-form", "nfd-setting", "if-absent", "succession", "retired", "ranges", "saved-attempts",
-        "signed-shares", "one-proof", "second-opinions",
+        "signed-shares", "one-proof", "second-opinions", "final-deletion",
     ]
 
     static func main() async throws {
@@ -46,6 +46,8 @@ enum Driver {
             try await vault(task).changePassword(from: password, to: task["new_password"] as! String)
         case "status":
             result["guesses_remaining"] = try await vault(task).status().guessesRemaining
+        case "delete" where task["final"] as? Bool == true:
+            try await vault(task).delete(final: true)
         case "delete":
             try await vault(task).delete()
         case "encrypt":

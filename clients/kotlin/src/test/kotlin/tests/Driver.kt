@@ -24,7 +24,7 @@ import java.io.OutputStream
 private val FEATURES = listOf(
     "token-renewal", "sign-in", "password-change", "failing-state",
     "second-form", "nfd-setting", "if-absent", "succession", "retired", "ranges", "saved-attempts",
-    "signed-shares", "one-proof", "second-opinions",
+    "signed-shares", "one-proof", "second-opinions", "final-deletion",
 )
 
 internal fun main() = System.`in`.bufferedReader().forEachLine { line ->
@@ -60,7 +60,7 @@ private suspend fun perform(task: Json): Json {
 
         "status" -> return ok + ("guesses_remaining" to vault(task).status().guessesRemaining)
 
-        "delete" -> vault(task).delete()
+        "delete" -> if (task.get<Boolean?>("final") == true) vault(task).delete(final = true) else vault(task).delete()
 
         "encrypt" -> convert(task, key(task)::encrypt)
 

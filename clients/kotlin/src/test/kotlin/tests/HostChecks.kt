@@ -17,6 +17,7 @@ import quorumvault.Registered
 import quorumvault.RegistrationId
 import quorumvault.Vault
 import quorumvault.VaultException
+import quorumvault.WeakPasswordException
 import quorumvault.ownThreads
 import quorumvault.stretching
 import java.io.ByteArrayOutputStream
@@ -94,6 +95,16 @@ internal fun hosts() {
             log.removeHandler(handler)
         }
         same(1, records.get())
+    }
+    test("a weak password is an illegal argument with a reason, also with the app's key") { folder ->
+        withNode { connection ->
+            val vault = Vault(connection, FileStore(File(folder, "state"))) { "token" }
+            val reasons = listOf("1", "777777", "Пароль").map { password ->
+                val error = runCatching { vault.register(password, key) }.exceptionOrNull() as IllegalArgumentException
+                (error as WeakPasswordException).reason.name
+            }
+            same(listOf("TOO_SHORT", "REPEATED", "COMMON"), reasons)
+        }
     }
     test("neither a result nor an exception prints a secret") { folder ->
         listen().use { silent ->

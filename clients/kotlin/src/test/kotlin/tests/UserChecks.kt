@@ -10,6 +10,7 @@ import quorumvault.Authenticator
 import quorumvault.BackupKey
 import quorumvault.Connection
 import quorumvault.Passkeys
+import quorumvault.RegistrationId
 import quorumvault.StateStore
 import quorumvault.Status
 import quorumvault.Vault
@@ -42,6 +43,8 @@ private val STEPS: Map<String, suspend User.() -> Any?> = mapOf(
     "changePassword to a weak one" to { failing { changePassword("old", "1", allowWeakPassword = true) } },
     "status" to { failing { status() } },
     "delete" to { failing { delete() } },
+    "delete finally" to { failing { delete(final = true) } },
+    "delete one registration" to { failing { delete(RegistrationId("A".repeat(43)), final = true) } },
     "resumeRegistration" to { vault.resumeRegistration() },
     "abandonRegistration" to { vault.abandonRegistration() },
     "removeState" to { vault.removeState() },

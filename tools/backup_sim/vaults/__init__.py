@@ -1,0 +1,1 @@
+"""Households whose vault is silent, refuses tokens, or gets another key or account id."""

@@ -1,0 +1,6 @@
+from typing import Any
+
+class BaseClient:
+    meta: Any
+    _endpoint: Any
+    def close(self) -> None: ...

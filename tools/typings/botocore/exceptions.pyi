@@ -1,0 +1,4 @@
+class BotoCoreError(Exception): ...
+
+class ClientError(Exception):
+    operation_name: str

@@ -1,0 +1,9 @@
+from typing import Any
+
+class JSONFileLoader:
+    def load_file(self, file_path: str) -> Any: ...
+
+class Loader:
+    BUILTIN_DATA_PATH: str
+    def __init__(self, *, file_loader: JSONFileLoader) -> None: ...
+    def list_available_services(self, type_name: str) -> list[str]: ...

@@ -1,0 +1,3 @@
+from zxcvbn import Feedback, Match
+
+def get_feedback(score: int, sequence: list[Match]) -> Feedback: ...

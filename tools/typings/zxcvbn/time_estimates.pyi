@@ -1,0 +1,3 @@
+from zxcvbn import Estimate
+
+def estimate_attack_times(guesses: float) -> Estimate: ...
