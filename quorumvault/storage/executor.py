@@ -11,7 +11,7 @@ from collections import deque
 from concurrent.futures import Executor, Future
 from contextvars import copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -20,6 +20,9 @@ P = ParamSpec("P")
 T = TypeVar("T")
 U = TypeVar("U")
 
+SIGNAL_CHECK_S: Final = 0.2
+"""The length of one wait. Python overlooks a Ctrl-C that arrives just as a wait begins."""
+
 
 class ThreadExecutor(Executor):
     """Runs jobs in at most `size` threads, which see the context of the executor's creator."""
@@ -27,7 +30,9 @@ class ThreadExecutor(Executor):
     def __init__(self, size: int, name: str = "storage") -> None:
         self._size, self._name, self._context = size, name, copy_context()
         self._jobs: deque[tuple[Callable[[], object], Future[Any]]] = deque()
-        self._changed = threading.Condition()
+        # Ctrl-C can interrupt `with` on a Condition and leave it locked, but not `with` on a Lock.
+        self._lock = threading.Lock()
+        self._changed = threading.Condition(self._lock)
         self._threads: list[threading.Thread] = []
         self._idle = 0
         self._is_shut_down = False
@@ -35,7 +40,7 @@ class ThreadExecutor(Executor):
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Queue a job; raises RuntimeError after `shutdown`."""
         future: Future[T] = Future()
-        with self._changed:
+        with self._lock:
             if self._is_shut_down:
                 raise RuntimeError("the executor is shut down")
             if self._idle <= len(self._jobs) and len(self._threads) < self._size:
@@ -49,20 +54,24 @@ class ThreadExecutor(Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
         """End the threads after the queued jobs, or cancel these."""
-        with self._changed:
+        with self._lock:
             self._is_shut_down = True
             while cancel_futures and self._jobs:
                 self._jobs.popleft()[1].cancel()
             self._changed.notify_all()
         for thread in self._threads if wait else ():
-            thread.join()
+            while thread.is_alive():
+                thread.join(SIGNAL_CHECK_S)
 
     def _run(self) -> None:
+        with self._lock:
+            if threading.current_thread() not in self._threads:
+                return  # Ctrl-C interrupted its start, so `shutdown` would not wait for its job.
         while self._run_one():
             pass
 
     def _run_one(self) -> bool:
-        with self._changed:
+        with self._lock:
             self._idle += 1
             self._changed.wait_for(lambda: self._jobs or self._is_shut_down)
             self._idle -= 1

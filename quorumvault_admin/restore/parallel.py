@@ -8,13 +8,14 @@ fails or is interrupted can close all stores at once, even if the storage does n
 from __future__ import annotations
 
 import resource
-from concurrent.futures import FIRST_COMPLETED, Future, InvalidStateError, as_completed, wait
+from concurrent.futures import FIRST_COMPLETED, Future, InvalidStateError, wait
 from contextlib import closing, suppress
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.limits import MIB, STAGE_RECORDS_PER_BATCH
 from cluster.state_machine.restore import filling_bytes
-from quorumvault.storage.executor import ThreadExecutor
+from quorumvault.storage.executor import SIGNAL_CHECK_S, ThreadExecutor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -73,6 +74,8 @@ def write_stores(stores: Iterable[NewStore], at_once: int) -> None:
     After an error or Ctrl-C, it waits only for the commits that are under way.
     """
     stop: Future[Batch | None] = Future()  # not an Event, so that `wait` takes it beside a batch
+    # Ctrl-C in a wait for a Future could leave it locked, and its writer would then never end.
+    outcomes: SimpleQueue[BaseException | None] = SimpleQueue()
 
     def stop_all() -> None:
         with suppress(InvalidStateError):
@@ -82,14 +85,20 @@ def write_stores(stores: Iterable[NewStore], at_once: int) -> None:
         try:
             if not stop.done():
                 _write(store, stop)
-        except BaseException:
+        except BaseException as error:  # noqa: BLE001 - it is raised in the caller's thread
+            outcomes.put(error)
             stop_all()
-            raise
+        else:
+            outcomes.put(None)
 
     with ThreadExecutor(at_once, "restore-write") as writers:
         try:
-            for written in as_completed([writers.submit(write, store) for store in stores]):
-                written.result()
+            remaining = len([writers.submit(write, store) for store in stores])
+            while remaining:
+                with suppress(Empty):
+                    if error := outcomes.get(timeout=SIGNAL_CHECK_S):
+                        raise error
+                    remaining -= 1
         finally:
             stop_all()
 

@@ -1,6 +1,8 @@
 """A restore writes several stores at once, and stops all of them together (restore.md, Loading)."""
 
 import signal
+import subprocess
+import sys
 import threading
 import tracemalloc
 from types import SimpleNamespace
@@ -24,6 +26,7 @@ from tests.support.cluster.backed_up import packed, some_vault
 from tests.support.cluster.record_kit import h
 from tests.support.cluster.restored_node import RESTORED_CONFIG
 from tests.support.waiting import wait_until
+from tools import ROOT
 
 WORKERS, HANG_S, GIB = 3, 60, 1024 * MIB
 CONFIG = replace(RESTORED_CONFIG, shards=WORKERS, worker=WorkerSlot(0, 1, WORKERS))
@@ -128,6 +131,42 @@ def test_ctrl_c_ends_a_load_whose_storage_is_silent(tmp_path, storage_answers, a
         signal.signal(signal.SIGINT, before)
     assert_nothing_is_loaded(tmp_path)
     assert_a_second_load_succeeds(tmp_path)
+
+
+INTERRUPTED_WRITING = """
+import time
+from quorumvault_admin.restore.parallel import NewStore, write_stores
+from tests.support.interrupts import interrupt_at_each_point
+
+open_stores = set()
+
+class Store:
+    def __init__(self):
+        open_stores.add(self)
+
+    def commit(self, _):
+        time.sleep(0.002)
+
+    def close(self):
+        open_stores.remove(self)
+
+def write():
+    write_stores([NewStore(Store, iter([1, 2])) for _ in range(3)], {at_once})
+
+for point in interrupt_at_each_point(write):
+    time.sleep(0.001)
+    assert not open_stores, point
+print(point)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("at_once", [1, WORKERS])
+def test_ctrl_c_at_any_point_ends_the_writing_and_leaves_no_store_open(at_once):
+    program = [sys.executable, "-c", INTERRUPTED_WRITING.format(at_once=at_once)]
+    ended = subprocess.run(program, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+    assert int(ended.stdout) > 50
 
 
 @pytest.mark.slow
