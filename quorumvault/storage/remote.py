@@ -167,9 +167,12 @@ class RemoteStore:
     def _entries_of_many(self, folders: list[str]) -> dict[str, Listing]:
         if self._location.protocol not in SFTP:
             listed: dict[str, Listing] = {}
-            # After an error, the walk yields the earlier folders and lists the failed one again.
-            with contextlib.suppress(StorageError):
+            try:
                 map_together(lambda f: listed.update({f: self.entries(f)}), folders, LIST_THREADS)
+            except StorageError as error:
+                # Unless the server is gone, the walk goes on as far as the folder that failed.
+                if isinstance(error, StorageUnreachable) and not listed:
+                    raise
             return listed
         names = {self._path(each): each for each in folders}
         found = self._call("list", folders[0], lambda fs: fs.list_folders([*names]))

@@ -131,23 +131,20 @@ class _FileSystem:
     def cat_file(self, path: str, start: int, end: int) -> bytes:
         """Read a range of bytes, or the part of it that the file has."""
         data = io.BytesIO()
-        wanted = [(at, min(PIECE_BYTES, end - at)) for at in range(start, end, PIECE_BYTES)]
         with self.open(path, "rb") as file:
+            if (stored := file.stat().st_size) is not None:
+                end = max(start, min(end, stored))
+            wanted = [(at, min(PIECE_BYTES, end - at)) for at in range(start, end, PIECE_BYTES)]
             while wanted:
                 batch, wanted = wanted[:PIECES_AT_ONCE], wanted[PIECES_AT_ONCE:]
                 requests = {(at, size): (file.handle, int64(at), size) for at, size in batch}
                 for (at, size), kind, msg in self._ask(sftp.CMD_READ, requests):
-                    if kind != sftp.CMD_DATA:
-                        with contextlib.suppress(EOFError):  # the status for the end of the file
-                            self._check_status(kind, msg)
-                            raise paramiko.SFTPError("the server's answer to a read has no data")
-                    piece = msg.get_string()[:size] if kind == sftp.CMD_DATA else b""
                     data.seek(at - start)
-                    data.write(piece)
-                    if not piece:
+                    received = data.write(self._data(kind, msg)[:size])
+                    if not received:
                         end = min(end, at)
-                    elif len(piece) < size:  # A server may send less than it has.
-                        wanted.append((at + len(piece), size - len(piece)))
+                    elif received < size:  # A server may send less than it has.
+                        wanted.append((at + received, size - received))
                 wanted = [each for each in wanted if each[0] < end]
         data.truncate(end - start)
         return data.getvalue()
@@ -220,6 +217,16 @@ class _FileSystem:
             if number in keys:
                 answers.append((keys.pop(number), kind, msg))
         return answers
+
+    def _data(self, kind: int, msg: Message) -> bytes:
+        """Return the bytes in the answer to a read, which are none at the end of the file."""
+        if kind == sftp.CMD_DATA:
+            return msg.get_string()
+        try:
+            self._check_status(kind, msg)
+        except EOFError:
+            return b""
+        raise paramiko.SFTPError("the server's answer to a read has no data")
 
     def _check_status(self, kind: int, msg: Message) -> None:
         """Raise paramiko's error for an answer, unless the answer is the status of success."""

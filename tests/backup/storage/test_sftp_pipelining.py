@@ -46,6 +46,15 @@ def test_a_chunk_takes_few_round_trips_in_each_direction(storage, monkeypatch):
     assert [*itertools.pairwise(steps)].count(("send", "wait")) <= 20
 
 
+@pytest.mark.parametrize(("size", "pieces"), [(0, 0), (100, 1), (PIECE, 1), (40 * PIECE + 1, 41)])
+def test_nothing_is_asked_for_beyond_the_end_of_an_object(storage, monkeypatch, size, pieces):
+    storage.put("object", data := os.urandom(size))
+    sent = []
+    change_requests(monkeypatch, lambda command, arguments: sent.append(command) or arguments)
+    assert storage.get("object", 16 << 20) == data
+    assert sent.count(sftp.CMD_READ) == pieces
+
+
 @pytest.mark.parametrize("size", [0, 1, PIECE - 1, PIECE, PIECE + 1, 32 * PIECE, 33 * PIECE + 5])
 @pytest.mark.parametrize("most", [PIECE, 10_000], ids=["whole pieces", "short answers"])
 def test_an_object_comes_back_whole(storage, monkeypatch, size, most):

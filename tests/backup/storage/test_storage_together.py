@@ -13,7 +13,7 @@ import pytest
 
 from quorumvault.backup.archiver import upload
 from quorumvault.backup.format.keys import Keys
-from quorumvault.storage.errors import StorageDenied
+from quorumvault.storage.errors import StorageDenied, StorageUnreachable
 from quorumvault.storage.transfers import LIST_THREADS
 from quorumvault.storage.webdav import WebDavStore
 from tests.support.backup.calls import create, restore, summaries, verify
@@ -152,3 +152,20 @@ def test_a_refused_folder_does_not_hide_the_folders_before_it(webdav_storage, mo
     monkeypatch.setattr(WebDavStore, "entries", refusing)
     listed = webdav_storage.list_readable(f"{KEYS.folder}/chunks/")
     assert [each.name for each in listed] == names[:3]
+
+
+def test_an_outage_during_a_listing_costs_one_round_of_retries(webdav_storage, monkeypatch):
+    for number in range(4):
+        webdav_storage.put(f"chunks/{number:02x}/chunk", b"x")
+    asked, entries = [], WebDavStore.entries
+
+    def unreachable(store, folder):
+        if folder == "chunks":
+            return entries(store, folder)
+        asked.append(folder)
+        raise StorageUnreachable("the server does not answer")
+
+    monkeypatch.setattr(WebDavStore, "entries", unreachable)
+    with pytest.raises(StorageUnreachable):
+        list(webdav_storage.list("chunks/"))
+    assert len(asked) == len(set(asked))
