@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 
 use crate::host::Millis;
 use crate::json;
@@ -35,7 +35,7 @@ pub fn is_foreign(sent_id: &str, returned_ids: &str, status: u16, body: &str) ->
         return false;
     }
     if status == 200 {
-        let fields: BTreeMap<String, IgnoredAny> =
+        let fields: BTreeMap<String, Box<RawValue>> =
             json::decode(body.as_bytes()).unwrap_or_default();
         return !FIELDS_OF_NODES
             .iter()
