@@ -137,7 +137,9 @@ class _FileSystem:
             wanted = [(at, min(PIECE_BYTES, end - at)) for at in range(start, end, PIECE_BYTES)]
             while wanted:
                 batch, wanted = wanted[:PIECES_AT_ONCE], wanted[PIECES_AT_ONCE:]
-                requests = {(at, size): (file.handle, int64(at), size) for at, size in batch}
+                # rclone keeps a read in order only if it is less than eight times its own size
+                # ahead. A short one would make it seek, and download from its backend again.
+                requests = {(at, size): (file.handle, int64(at), PIECE_BYTES) for at, size in batch}
                 for (at, size), kind, msg in self._ask(sftp.CMD_READ, requests):
                     data.seek(at - start)
                     received = data.write(self._data(kind, msg)[:size])
@@ -150,10 +152,24 @@ class _FileSystem:
         return data.getvalue()
 
     def pipe_file(self, path: str, data: bytes) -> None:
+        """Write a file, and begin again piece by piece if the server cannot write out of order.
+
+        rclone handles requests concurrently, but without a cache it can only append.
+        """
+        try:
+            self._write(path, data, PIECES_AT_ONCE)
+        except OSError as error:
+            if "illegal seek" not in str(error).lower():  # SFTP has no status code for it
+                raise
+        else:
+            return
+        self._write(path, data, 1)  # outside of `except`, or its error would name the wrong cause
+
+    def _write(self, path: str, data: bytes, at_once: int) -> None:
         """Write a file. Its last piece goes alone, so that only a complete file has its size."""
         view, places = memoryview(data), range(0, len(data), PIECE_BYTES)
         early, last = places[:-1], places[-1:]
-        batches = [early[n : n + PIECES_AT_ONCE] for n in range(0, len(early), PIECES_AT_ONCE)]
+        batches = [early[n : n + at_once] for n in range(0, len(early), at_once)]
         with self.open(path, "wb") as file:
             for batch in (*batches, last):
                 requests = {at: (file.handle, int64(at), view[at:][:PIECE_BYTES]) for at in batch}

@@ -55,6 +55,22 @@ def test_nothing_is_asked_for_beyond_the_end_of_an_object(storage, monkeypatch, 
     assert sent.count(sftp.CMD_READ) == pieces
 
 
+@pytest.mark.parametrize("limit", [2 * PIECE, 16 << 20])
+def test_the_last_read_asks_for_a_whole_piece_too(storage, monkeypatch, limit):
+    """A shorter read overtakes the others in rclone, which then downloads the object again."""
+    storage.put("object", data := os.urandom(2 * PIECE + 100))
+    sizes = []
+
+    def note(command, arguments):
+        if command == sftp.CMD_READ:
+            sizes.append(arguments[2])
+        return arguments
+
+    change_requests(monkeypatch, note)
+    assert storage._store.get("object", limit) == data[: limit + 1]
+    assert sizes == [PIECE] * 3
+
+
 @pytest.mark.parametrize("size", [0, 1, PIECE - 1, PIECE, PIECE + 1, 32 * PIECE, 33 * PIECE + 5])
 @pytest.mark.parametrize("most", [PIECE, 10_000], ids=["whole pieces", "short answers"])
 def test_an_object_comes_back_whole(storage, monkeypatch, size, most):
@@ -78,6 +94,30 @@ def test_an_object_with_a_refused_piece_never_has_its_full_size(storage, monkeyp
     with pytest.raises(StorageError):
         storage.put("object", os.urandom(5 * PIECE))
     assert storage.size("object") < 5 * PIECE
+
+
+def test_a_server_that_cannot_seek_gets_the_pieces_one_by_one(storage, monkeypatch):
+    """rclone without a cache refuses a write that overtakes another while its backend stalls."""
+    in_flight, receive = [], paramiko.SFTPClient._read_packet
+
+    def note(command, arguments):
+        if command == sftp.CMD_WRITE:
+            in_flight.append(command)
+        return arguments
+
+    def refuse_overtaking(client):
+        kind, data = receive(client)
+        has_overtaken = len(in_flight) > 1
+        in_flight.clear()
+        if not has_overtaken:
+            return kind, data
+        status = paramiko.Message().add_int(sftp.SFTP_FAILURE).add_string("Illegal seek")
+        return kind, data[:4] + status.asbytes()
+
+    change_requests(monkeypatch, note)
+    monkeypatch.setattr(paramiko.SFTPClient, "_read_packet", refuse_overtaking)
+    storage.put("object", data := os.urandom(5 * PIECE))
+    assert storage.get("object", len(data)) == data
 
 
 @pytest.mark.parametrize("refused", [0, 3])
