@@ -7,22 +7,20 @@ those that are still in question. With sixteen, three rounds find a path among 4
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
+import functools
+from typing import TYPE_CHECKING
 
-from quorumvault.backup.format.entries import EntryPath
 from quorumvault.backup.format.pages import outer_paths
 from quorumvault.backup.threads import run_all
 from quorumvault.storage.errors import raise_damaged
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
 
     from quorumvault.backup.catalog import StoredBackup
     from quorumvault.backup.file_list import FileLists
-    from quorumvault.backup.format.entries import Chunk
-
-Span: TypeAlias = tuple[EntryPath, EntryPath]
-"""All paths from the first to the second, both included."""
+    from quorumvault.backup.format.entries import Chunk, EntryPath
+    from quorumvault.backup.restorer.spans import Span
 
 
 def find_pages(
@@ -34,7 +32,7 @@ def find_pages(
     raises the errors of `FileLists`.
     """
     pages = backup.manifest.pages
-    known: dict[int, Span | None] = {}
+    known: dict[int, tuple[EntryPath, EntryPath] | None] = {}
 
     def read(number: int) -> None:
         try:
@@ -42,6 +40,7 @@ def find_pages(
         except ValueError as error:
             raise_damaged(backup.name, str(error))
 
+    @functools.cache
     def around(path: EntryPath) -> range:
         """The pages that may have a part of this path's entry, as far as is known."""
         outer = [(number, span) for number, span in known.items() if span]
@@ -50,10 +49,12 @@ def find_pages(
         return range(start, end + 1)
 
     while True:
-        ranges = {around(path) for span in spans for path in span}
+        around.cache_clear()
+        spans = _narrowed(spans, around)
+        ranges = {around(path) for span in spans for path in (span.first, span.last)}
         unread = {tuple(number for number in each if number not in known) for each in ranges} - {()}
         if not unread:
-            found = (pages[around(first).start : around(last).stop] for first, last in spans)
+            found = (pages[around(first).start : around(last).stop] for first, last, _ in spans)
             return set().union(*found)
         share = max(1, at_once // len(unread))
         asked = {
@@ -62,3 +63,15 @@ def find_pages(
             for step in range(1, share + 1)
         }
         run_all(sorted(asked), read, min(at_once, len(asked)))
+
+
+def _narrowed(spans: Collection[Span], around: Callable[[EntryPath], range]) -> set[Span]:
+    """Narrow the ranges whose ends are known to lie in different pages, as far as possible."""
+    waiting, narrow = {*spans}, set()
+    while waiting:
+        span = waiting.pop()
+        if span.rest and around(span.first) != around(span.last):
+            waiting.update(span.narrowed())
+        else:
+            narrow.add(span)
+    return narrow

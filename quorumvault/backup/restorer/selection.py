@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import difflib
 import heapq
-import itertools
 import os
-import unicodedata
 from typing import TYPE_CHECKING, Final
 
 from quorumvault.backup.errors import NotInBackup
@@ -14,6 +12,7 @@ from quorumvault.backup.format.entries import File, Folder, is_within, logs_of
 from quorumvault.backup.paths import comparable, parse_path_text, path_text
 from quorumvault.backup.patterns import Patterns, quoted
 from quorumvault.backup.restorer.databases import may_be_database
+from quorumvault.backup.restorer.spans import spans_of
 from quorumvault.backup.results import Notice
 from quorumvault.storage.messages import Message, Remedy
 
@@ -23,11 +22,11 @@ if TYPE_CHECKING:
     from quorumvault.backup.format.entries import Entry, EntryPath
     from quorumvault.backup.format.pages import Gap
     from quorumvault.backup.options import RestoreOptions
-    from quorumvault.backup.restorer.page_search import Span
+    from quorumvault.backup.restorer.spans import Span
 
 MAX_SUGGESTIONS: Final = 3  # similar paths to suggest for an unknown name
 MIN_SIMILARITY: Final = 0.6
-MAX_SPELLINGS: Final = 128  # with more paths, a search would read most pages anyway
+MAX_SOUGHT: Final = 128  # with more paths, a search would read most pages anyway
 
 
 class Selection:
@@ -50,38 +49,15 @@ class Selection:
         self._found = dict.fromkeys(map(_comparable, self.paths), False)
 
     def spans(self) -> set[Span] | None:
-        """The ranges of paths that hold the selected entries; None if they may be anywhere.
-
-        Each name is sought as it was typed, and with composed and with decomposed accents.
-        """
-        sought = [*itertools.islice(self._spelt(), MAX_SPELLINGS + 1)]
-        if self._patterns.patterns or not 0 < len(sought) <= MAX_SPELLINGS:
+        """The ranges of paths that hold the selected entries; None if they may be anywhere."""
+        if self._patterns.patterns or not 0 < len(self.paths) <= MAX_SOUGHT:
             return None
-        spans: set[Span] = set()
-        for path in sought:
-            above = (path[:length] for length in range(1, len(path)))
-            spans.update((each, each) for each in (*above, *logs_of(path)))
-            spans.add((path, (*path[:-1], path[-1] + b"\0")))  # all that lies below it
-        return spans
+        return {span for path in self.paths for span in spans_of(path)}
 
     def is_among(self, entries: Iterable[Entry]) -> bool:
-        """Whether these entries, from a search of only some pages, include every requested path.
-
-        Each path must be in one of the Unicode spellings that the search looked for.
-
-        A folder with another spelling may continue in pages that the search has skipped.
-        """
-        sought, found = set(self._spelt()), set()
-        for entry in entries:
-            if (name := _comparable(entry.path)) in self._found:
-                if entry.path not in sought:
-                    return False
-                found.add(name)
+        """Whether these entries, from a search of only some pages, include every requested path."""
+        found = self._found.keys() & (_comparable(entry.path) for entry in entries)
         return all(found.intersection(map(_comparable, each)) for each in self._requested.values())
-
-    def _spelt(self) -> Iterator[EntryPath]:
-        for path in self.paths:
-            yield from itertools.product(*map(_spellings, path))
 
     def select(self, entries: Iterable[Entry]) -> Iterable[Entry]:
         """The selected entries, with the folders above them and the logs of their databases."""
@@ -151,11 +127,6 @@ class Selection:
 
 def _comparable(path: EntryPath) -> str:
     return comparable(b"/".join(path))
-
-
-def _spellings(name: bytes) -> set[bytes]:
-    composed = comparable(name)
-    return {name, os.fsencode(composed), os.fsencode(unicodedata.normalize("NFD", composed))}
 
 
 def _similar(wanted: str, entries: Iterable[Entry]) -> list[str]:

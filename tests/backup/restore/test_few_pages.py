@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sys
 import unicodedata
 
 import pytest
@@ -14,6 +15,7 @@ from quorumvault.backup.format import pages
 from quorumvault.backup.format.entries import EntryChecker, Folder
 from quorumvault.backup.format.keys import Keys
 from quorumvault.backup.restorer.selection import Selection
+from quorumvault.backup.restorer.spans import spans_of
 from tests.support.backup.backup_builder import (
     MTIME_NS,
     Tree,
@@ -79,7 +81,7 @@ def test_the_result_is_that_of_the_whole_list(storage, tmp_path, monkeypatch, on
     assert reads < all_reads
 
 
-def test_patterns_rare_spellings_and_typos_get_the_whole_list(storage, tmp_path):
+def test_patterns_rare_spellings_and_typos_are_understood(storage, tmp_path):
     put_backup(storage, KEYS, TREE)
     target = tmp_path / "target"
     assert {"top/a/7", "top/z/7"} < restored(storage, target, ["top/*/7"])[0].keys()
@@ -89,11 +91,42 @@ def test_patterns_rare_spellings_and_typos_get_the_whole_list(storage, tmp_path)
 
 
 def test_a_folder_with_a_rare_spelling_is_restored_whole(storage, tmp_path):
-    """The search for the usual spellings passes the folder's first page, but not its last."""
     mixed = "e\N{COMBINING ACUTE ACCENT}t\N{LATIN SMALL LETTER E WITH ACUTE}"
     files = {f"top/{mixed}/{number}": b"1" for number in range(30)}
     put_backup(storage, KEYS, Tree(files | {"top/\N{SNOWMAN}": b"2"}))
     assert files.keys() < restored(storage, tmp_path / "target", [f"top/{COMPOSED}"])[0].keys()
+
+
+@pytest.mark.parametrize(
+    ("typed", "twin"),
+    [
+        (COMPOSED, "e\u0301t\u00e9"),
+        ("K", "\N{KELVIN SIGN}"),
+        ("\u1ec7", "e\u0302\u0323"),
+        ("\u8c48", "\uf900"),
+        ("\ud55c" * 20, "\ud55c" * 9 + "\ud558\u11ab" + "\ud55c" * 10),
+    ],
+    ids=["mixed forms", "a sign", "accents in another order", "an ideograph", "a long name"],
+)
+def test_a_twin_with_a_rare_spelling_is_restored_too(storage, tmp_path, monkeypatch, typed, twin):
+    wanted = {f"top/{name}/file": name.encode() for name in (typed, twin)}
+    beside = [name for each in (typed, twin) for name in (each[:-1] + "!", each + "!")]
+    others = {f"top/{name}/{number}": b"" for name in beside for number in range(40)}
+    put_backup(storage, KEYS, Tree(wanted | others))
+    found, reads = restored(storage, tmp_path / "target", [f"top/{typed}/file"], threads=2)
+    monkeypatch.setattr(Selection, "spans", lambda _: None)
+    expected, all_reads = restored(storage, tmp_path / "target", [f"top/{typed}/file"], threads=2)
+    assert wanted.keys() < found.keys()
+    assert found == expected
+    assert reads < all_reads
+
+
+@pytest.mark.slow
+def test_every_character_is_sought_in_place_of_its_decomposition():
+    for character in map(chr, range(sys.maxunicode + 1)):
+        if unicodedata.decomposition(character)[:1] not in {"", "<"}:
+            (span,) = spans_of((unicodedata.normalize("NFD", character).encode(),))
+            assert (character.encode(),) in {each.first for each in span.narrowed()}
 
 
 @pytest.mark.parametrize("only", [["top/3"], ["top/2", "top/4"], ["top/7"]])
