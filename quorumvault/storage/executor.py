@@ -11,6 +11,7 @@ from collections import deque
 from concurrent.futures import Executor, Future
 from contextvars import copy_context
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 
 if TYPE_CHECKING:
@@ -22,6 +23,28 @@ U = TypeVar("U")
 
 SIGNAL_CHECK_S: Final = 0.2
 """The length of one wait. Python overlooks a Ctrl-C that arrives just as a wait begins."""
+
+
+class _Condition(threading.Condition):
+    """A condition that Ctrl-C cannot leave locked, because `with` calls its lock directly.
+
+    Python's own passes through Python code, where a signal can interrupt it.
+    """
+
+    __enter__: Any = property(attrgetter("lock.__enter__"))
+    __exit__: Any = property(attrgetter("lock.__exit__"))
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        super().__init__(self.lock)
+
+
+class _Future(Future[T]):
+    """A future whose job can end even if Ctrl-C has interrupted a call such as `result`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._condition = _Condition()
 
 
 class ThreadExecutor(Executor):
@@ -39,7 +62,7 @@ class ThreadExecutor(Executor):
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Queue a job; raises RuntimeError after `shutdown`."""
-        future: Future[T] = Future()
+        future: Future[T] = _Future()
         with self._lock:
             if self._is_shut_down:
                 raise RuntimeError("the executor is shut down")

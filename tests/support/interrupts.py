@@ -16,7 +16,10 @@ def interrupt_at_each_point(call):
     for point in itertools.count():
         points = itertools.count()
 
-        def interrupt(_frame, event, _argument, point=point, points=points):
+        def interrupt(frame, event, function, point=point, points=points):
+            # Since 3.14, a profiler sees `with` take a lock. Python should act on no signal there.
+            if event == "c_return" and function.__name__ == "__enter__" != frame.f_code.co_name:
+                return
             if event in {"call", "c_return"} and next(points) == point:
                 raise KeyboardInterrupt
 

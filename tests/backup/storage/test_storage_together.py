@@ -6,6 +6,8 @@ import itertools
 import math
 import os
 import signal
+import subprocess
+import sys
 import threading
 from uuid import uuid4
 
@@ -18,6 +20,7 @@ from quorumvault.storage.transfers import LIST_THREADS
 from quorumvault.storage.webdav import WebDavStore
 from tests.support.backup.calls import create, restore, summaries, verify
 from tests.support.backup.slow_link import Link
+from tools import ROOT
 
 KEYS = Keys.of(bytes(range(32)))
 
@@ -81,6 +84,27 @@ def test_ctrl_c_does_not_wait_for_a_stalled_request(storage):
         storage.map(request, range(2))
     assert not ended
     over.set()
+
+
+INTERRUPTED_WAITING = """
+import time
+from quorumvault.storage.executor import ThreadExecutor
+from tests.support.interrupts import interrupt_at_each_point
+
+def wait_for_jobs():
+    with ThreadExecutor(2) as threads:
+        list(threads.map(time.sleep, [0.004] * 4))
+
+print(max(interrupt_at_each_point(wait_for_jobs)))
+"""
+
+
+@pytest.mark.slow
+def test_ctrl_c_at_any_point_of_a_wait_for_results_lets_the_threads_end():
+    program = [sys.executable, "-c", INTERRUPTED_WAITING]
+    ended = subprocess.run(program, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+    assert int(ended.stdout) > 50
 
 
 @pytest.mark.parametrize(("quick_s", "at_once"), [(math.inf, 8), (0, 4)], ids=["fast", "slow"])
