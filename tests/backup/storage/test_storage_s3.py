@@ -6,6 +6,7 @@ import base64
 import hashlib
 import io
 import json
+import math
 import os
 import shlex
 import socket
@@ -453,6 +454,7 @@ def test_threads_share_their_connections_and_load_the_authorities_once(https, mo
     monkeypatch.setattr(
         socket.socket, "connect", lambda *given: connections.append(connect(*given))
     )
+    monkeypatch.setattr("quorumvault.storage.s3.transport.KEEP_ALIVE_S", math.inf)
     together = threading.Barrier(24)
 
     def put_and_read(number):
