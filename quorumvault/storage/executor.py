@@ -25,7 +25,7 @@ SIGNAL_CHECK_S: Final = 0.2
 """The length of one wait. Python overlooks a Ctrl-C that arrives just as a wait begins."""
 
 
-class _Condition(threading.Condition):
+class SignalSafeCondition(threading.Condition):
     """A condition that Ctrl-C cannot leave locked, because `with` calls its lock directly.
 
     Python's own passes through Python code, where a signal can interrupt it.
@@ -44,7 +44,7 @@ class _Future(Future[T]):
 
     def __init__(self) -> None:
         super().__init__()
-        self._condition = _Condition()
+        self._condition = SignalSafeCondition()
 
 
 class ThreadExecutor(Executor):
@@ -53,9 +53,7 @@ class ThreadExecutor(Executor):
     def __init__(self, size: int, name: str = "storage") -> None:
         self._size, self._name, self._context = size, name, copy_context()
         self._jobs: deque[tuple[Callable[[], object], Future[Any]]] = deque()
-        # Ctrl-C can interrupt `with` on a Condition and leave it locked, but not `with` on a Lock.
-        self._lock = threading.Lock()
-        self._changed = threading.Condition(self._lock)
+        self._changed = SignalSafeCondition()
         self._threads: list[threading.Thread] = []
         self._idle = 0
         self._is_shut_down = False
@@ -63,7 +61,7 @@ class ThreadExecutor(Executor):
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Queue a job; raises RuntimeError after `shutdown`."""
         future: Future[T] = _Future()
-        with self._lock:
+        with self._changed:
             if self._is_shut_down:
                 raise RuntimeError("the executor is shut down")
             if self._idle <= len(self._jobs) and len(self._threads) < self._size:
@@ -77,7 +75,7 @@ class ThreadExecutor(Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
         """End the threads after the queued jobs, or cancel these."""
-        with self._lock:
+        with self._changed:
             self._is_shut_down = True
             while cancel_futures and self._jobs:
                 self._jobs.popleft()[1].cancel()
@@ -87,14 +85,14 @@ class ThreadExecutor(Executor):
                 thread.join(SIGNAL_CHECK_S)
 
     def _run(self) -> None:
-        with self._lock:
+        with self._changed:
             if threading.current_thread() not in self._threads:
                 return  # Ctrl-C interrupted its start, so `shutdown` would not wait for its job.
         while self._run_one():
             pass
 
     def _run_one(self) -> bool:
-        with self._lock:
+        with self._changed:
             self._idle += 1
             self._changed.wait_for(lambda: self._jobs or self._is_shut_down)
             self._idle -= 1

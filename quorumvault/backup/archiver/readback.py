@@ -18,6 +18,7 @@ from quorumvault.backup.small_chunks import for_each_chunk, is_small
 from quorumvault.backup.stored import read_chunk
 from quorumvault.backup.threads import ThreadBuffer, check_stop
 from quorumvault.storage.errors import ObjectRefused
+from quorumvault.storage.executor import SignalSafeCondition
 from quorumvault.storage.failures import is_limit
 
 if TYPE_CHECKING:
@@ -92,7 +93,7 @@ class BackgroundReadback:
         self._is_limited = False
         self._run = run
         self._fail = fail
-        self._changed = threading.Condition()
+        self._changed = SignalSafeCondition()
         self._stored: list[Chunk] = []
         self._bytes = 0
         self._ended = False
