@@ -105,7 +105,7 @@ ADVICE: Final[dict[str, Callable[..., str]]] = {
         "run `quorumvault backup change-password`, or `quorumvault backup switch --key`"
     ),
     "give-up-key": lambda: "add --give-up-key",
-    "delete-record": lambda: ": `quorumvault record delete` with the vault's options.",
+    "delete-record": lambda: ": `quorumvault record delete --final` with the vault's options.",
     # Options of a storage
     "give-credentials": lambda: "credentials=@FILE",
     "allow-plain-http": lambda: "plain_http:=true",

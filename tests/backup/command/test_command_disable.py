@@ -32,7 +32,7 @@ def test_yes_leaves_the_key_in_the_vault_and_says_how_to_delete_it(phone):
     assert "Deleted: the key on this device, 1 object in the storage" in told
     assert "If no other device uses this storage, delete these folders there: qv2-" in told
     assert "The vault's key was not deleted." in told
-    assert "`quorumvault record delete` with the vault's options" in told
+    assert "`quorumvault record delete --final` with the vault's options" in told
     assert phone.served.vault.active is not None
 
 
