@@ -237,7 +237,7 @@ class _FileSystem:
     def _data(self, kind: int, msg: Message) -> bytes:
         """Return the bytes in the answer to a read, which are none at the end of the file."""
         if kind == sftp.CMD_DATA:
-            return msg.get_string()
+            return bytes(msg.get_string())
         try:
             self._check_status(kind, msg)
         except EOFError:
