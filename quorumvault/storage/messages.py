@@ -72,7 +72,7 @@ class Remedy:
         keep-copies: Call `disable(delete_copies=False)`.
         lock-key-again: Call `change_password`, or `switch_to_digits` and `confirm_digits`.
         give-up-key: Ask the user, then call `disable(give_up_key=True)`.
-        delete-record: Call `Vault.delete`.
+        delete-record: Call `Vault.delete(final=True)`.
         give-credentials: Set the storage option `credentials`.
         allow-plain-http: Set the storage option `plain_http`.
 

@@ -132,7 +132,8 @@ class _FileSystem:
         """Read a range of bytes, or the part of it that the file has."""
         data = io.BytesIO()
         with self.open(path, "rb") as file:
-            if (stored := file.stat().st_size) is not None:
+            # Some servers state a wrong size for an open file, so this asks by name, as writes do.
+            if (stored := self.ftp.stat(path).st_size) is not None:
                 end = max(start, min(end, stored))
             wanted = [(at, min(PIECE_BYTES, end - at)) for at in range(start, end, PIECE_BYTES)]
             while wanted:

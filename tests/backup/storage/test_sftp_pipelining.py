@@ -154,3 +154,12 @@ def test_a_status_of_success_is_not_taken_for_the_end_of_the_object(storage, mon
     monkeypatch.setattr(paramiko.SFTPClient, "_read_packet", without_data)
     with pytest.raises(StorageError):
         storage.get("object", 7)
+
+
+@pytest.mark.parametrize("stated", [0, 50_000])
+def test_a_wrong_size_of_an_open_file_does_not_cut_the_object(storage, monkeypatch, stated):
+    storage.put("object", data := os.urandom(100_000))
+    wrong = paramiko.SFTPAttributes()
+    wrong.st_size = stated
+    monkeypatch.setattr(paramiko.SFTPFile, "stat", lambda _: wrong)
+    assert storage.get("object", len(data)) == data
