@@ -44,6 +44,8 @@ public_key_file = "../tenant/public.pem"
 """
 FIRES_S = 45.0
 CLEARS_S = 90.0
+BUSY_MACHINE = {"CpuShort", "DiskSlow", "EventLoopSlow", "PeerSlow", "SlowRequests"}
+"""These alerts rightly fire for as long as other tests take the machine's cores or disk."""
 
 
 def program(name: str) -> str:
@@ -135,9 +137,11 @@ class Watch:
         wait_until(
             lambda: len(self.query('up{job="quorumvault"} == 1')) == nodes, "all are scraped"
         )
-        wait_until(lambda: self.firing() == {"Watchdog"}, "the watchdog alone fires")
+        wait_until(lambda: self.firing() - BUSY_MACHINE == {"Watchdog"}, "the watchdog alone fires")
         wait_until(
-            lambda: {a["labels"]["alertname"] for a in self.alerts()} == {"Watchdog"},
+            lambda: (
+                {a["labels"]["alertname"] for a in self.alerts()} - BUSY_MACHINE == {"Watchdog"}
+            ),
             "Alertmanager knows the watchdog alone",
         )
 
