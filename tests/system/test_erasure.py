@@ -31,7 +31,7 @@ from tests.support.docs.pages import ROOT, blocks
 from tests.support.system.accounts import Account
 from tests.support.system.admin_session import AdminSession
 from tests.support.system.harness import vault5
-from tests.support.system.membership import until_linked
+from tests.support.system.membership import until_applied, until_linked
 from tests.support.system.subscriptions import subscribed, token_of
 from tests.support.waiting import wait_until
 
@@ -87,7 +87,13 @@ def test_a_user_gets_their_data_and_the_name_is_recycled(shared_vault):
             key = second.register("second").backup_key
             assert second.recover("second") == key
         operator = {"QUORUMVAULT_CONNECTION": str(shared_vault.connection_file)}
-        events = shell(HISTORY, RECORD_ID=hashed, **operator).splitlines()
+
+        def whole_history():
+            """An earlier test's wrong guess holds back the events of its shard for ten seconds."""
+            lines = shell(HISTORY, RECORD_ID=hashed, **operator).splitlines()
+            return len(lines) >= 5 and lines
+
+        events = wait_until(whole_history, "the last event")
     kinds = [each.split()[1] for each in events]
     assert kinds[:5] == ["registered", "deleted", "deleted", "registered", "key-released"]
 
@@ -319,6 +325,10 @@ def test_compacting_each_node_under_load_leaves_nothing_of_ended_registrations(v
     ended, guesses_left = [], {}
     for number in range(16):
         name, fate = f"user-{number}", ("deleted", "locked", "replaced", "kept")[number % 4]
+        if fate == "kept":
+            # A node that stops drops what it has only applied in memory. It stores all of that
+            # together with the next registration, for which `sealed_bytes` waits.
+            until_applied(vault)
         with phone(vault.connection_file, name) as account:
             registration_id = account.register("right").registration_id
             sealed = sealed_bytes(vault, registration_id)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from chaos.local.cluster import ProcessNode
-    from node.monitoring.status_report import StatusReport
+    from node.monitoring.status_report import GroupLine, StatusReport
     from tests.support.system.accounts import Account
     from tests.support.system.harness import Vault5
 
@@ -120,6 +120,24 @@ def until_linked(vault: Vault5) -> None:
         )
 
     wait_until(linked, f"nodes {sorted(running)} have their links and leaders", PATIENCE_S)
+
+
+def until_applied(vault: Vault5) -> None:
+    """Wait until every node has applied all entries that were committed before this call."""
+
+    def of_all() -> list[StatusReport]:
+        seen = statuses(vault)
+        return [*seen.values()] if seen.keys() == set(vault.ids) else []
+
+    def groups() -> list[GroupLine]:
+        return [x for each in wait_until(of_all, "all answer", PATIENCE_S) for x in each.groups]
+
+    commits = {each.shard: each.commit for each in sorted(groups(), key=lambda x: x.commit)}
+    wait_until(
+        lambda: all(each.applied >= commits[each.shard] for each in groups()),
+        f"all nodes have applied {commits}",
+        PATIENCE_S,
+    )
 
 
 def files(*folders: Path) -> dict[str, str]:
