@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from node.audit.database import BLOCK_LINES
-from quorumvault import Conflict, Superseded, Vault
+from quorumvault import Conflict, Superseded, Tampered, Vault
 from quorumvault_admin.audit import sources
 from quorumvault_admin.audit.reader import Reader
 from quorumvault_admin.client import AdminClient
@@ -64,8 +64,15 @@ def racing_devices(file, key):
     def change_the_password():
         with device(file, "shared") as phone:
             while not ended.is_set():
-                with suppress(Conflict, Superseded):  # Another device was faster.
-                    changes.append(phone.register(PASSWORD, key, replace=True))
+                try:
+                    with suppress(Conflict, Superseded):  # Another device was faster.
+                        changes.append(phone.register(PASSWORD, key, replace=True))
+                except Tampered as error:
+                    # Another device's request can come between this one's three reads. That looks
+                    # like one lying node, so the protocol demands this error.
+                    if "or another device of yours is registering now" not in str(error):
+                        raise
+                    phone.abandon_registration()
 
     with ThreadPoolExecutor() as threads:
         devices = [threads.submit(change_the_password) for _ in range(3)]
