@@ -74,7 +74,7 @@ def write_stores(stores: Iterable[NewStore], at_once: int) -> None:
     After an error or Ctrl-C, it waits only for the commits that are under way.
     """
     stop: Future[Batch | None] = Future()  # not an Event, so that `wait` takes it beside a batch
-    # Ctrl-C in a wait for a Future could leave it locked, and its writer would then never end.
+    # `as_completed` locks futures by hand. Ctrl-C could leave one locked, and block its writer.
     outcomes: SimpleQueue[BaseException | None] = SimpleQueue()
 
     def stop_all() -> None:

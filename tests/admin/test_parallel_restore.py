@@ -145,7 +145,7 @@ class Store:
         open_stores.add(self)
 
     def commit(self, _):
-        time.sleep(0.002)
+        time.sleep(0.002)  # A commit takes time, so that one is under way at the interruption.
 
     def close(self):
         open_stores.remove(self)
@@ -154,7 +154,8 @@ def write():
     write_stores([NewStore(Store, iter([1, 2])) for _ in range(3)], {at_once})
 
 for point in interrupt_at_each_point(write):
-    time.sleep(0.001)
+    assert not open_stores, point
+    time.sleep(0.001)  # A writer that was left behind would now open its store.
     assert not open_stores, point
 print(point)
 """
