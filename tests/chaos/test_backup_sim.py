@@ -1,12 +1,14 @@
 """The simulator of backups: its reference model, its check, and fifty nights."""
 
 import itertools
+from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
 from tools.backup_sim import events
 from tools.backup_sim.check import check
-from tools.backup_sim.drive import Drive
+from tools.backup_sim.drive import Drive, Killed
 from tools.backup_sim.expected import Expected, Version
 from tools.backup_sim.home import LostError
 from tools.backup_sim.household import Household
@@ -108,6 +110,34 @@ def test_the_storage_is_rolled_back_at_each_request_of_a_backup(tmp_path, keep_d
             check(home)
             assert len(home.expected.last_owned) == 2
     assert [count for count, _ in itertools.groupby(expected_files)] == [2, left]
+
+
+@pytest.mark.search
+@pytest.mark.parametrize("seed", [1, 0], ids=["digits", "password"])
+def test_a_new_key_after_a_leak_is_killed_at_each_request(tmp_path, seed):
+    """Once the laptop has replaced the key, only backups under the new key count."""
+    expected_files = []
+    for request in itertools.count():
+        home = Household(tmp_path / str(request), seed)
+        with home.clock.virtual(), repeatable(0):
+            phone, laptop = (home.add(name, ["photos"], 30) for name in ("phone", "laptop"))
+            for device in (phone, laptop):
+                home.write(device, "photos/1.jpg")
+                home.turn_on(device)
+                home.back_up(device)
+            home.drive.interrupt("laptop", request, Mock(side_effect=Killed))
+            home.attempt(partial(home.new_key, leaked=True), laptop)
+            if home.commands:
+                break
+            for device in (phone, laptop):
+                home.back_up(device)
+                check(home)
+            expected_files.append(len(home.expected.last_owned))
+            home.back_up(phone)
+            check(home)
+            assert len(home.expected.last_owned) == 2
+    # The phone's backup counts before the replacement, and once the storage shows the leak.
+    assert [count for count, _ in itertools.groupby(expected_files)] == [2, 1, 2]
 
 
 @pytest.mark.slow

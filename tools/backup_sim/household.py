@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 from quorumvault import VaultError
 from quorumvault.backup import Backup, BackupError, SourceError
+from quorumvault.backup.key.key_store import FileKeyStore
 from tools.backup_sim.drive import URL, Killed
 from tools.backup_sim.expected import Expected
 from tools.backup_sim.home import WORKERS, Home, LostError
@@ -47,6 +48,9 @@ class Household(Home):
         self.troubles: dict[str, int] = {}
         self.hints: dict[bytes, bytes] = {}
         self._rolled_back: dict[bytes, int] = {}
+        self._keys: set[bytes] = set()
+        self._leaked: set[bytes] = set()
+        """The keys that `new-key --leaked` has replaced. The owner gives up their backups."""
         self._copy_storage()
 
     def trouble(self, kind: str, nights: int) -> None:
@@ -135,20 +139,31 @@ class Household(Home):
 
     def new_key(self, device: Device, *, leaked: bool) -> None:
         """Replace the key of a device."""
-        readable = device.readable()
+        readable, old = device.readable(), self._key_of(device)
+        earlier = set(self._keys)
         if leaked:
             self.expected.last_owned.clear()
-        with self.clock.wrong_by(device.clock_error_s), self.open(device) as backup:
-            device.key = self.lock.new_key(
-                backup,
-                [device.folder / name for name in device.sources],
-                device.key,
-                workers=WORKERS,
-                leaked=leaked,
-            )
-        self._expect(device, readable)
+        try:
+            with self.clock.wrong_by(device.clock_error_s), self.open(device) as backup:
+                device.key = self.lock.new_key(
+                    backup,
+                    [device.folder / name for name in device.sources],
+                    device.key,
+                    workers=WORKERS,
+                    leaked=leaked,
+                )
+            self._expect(device, readable)
+        finally:  # A call that failed or was killed may have replaced the key too.
+            if self._key_of(device) != old:
+                self._copy_storage()  # Nobody could open an older copy with the new key.
+                if leaked:
+                    self._leaked |= earlier
         self.commands["new-key --leaked" if leaked else "new-key"] += 1
-        self._copy_storage()  # nobody could open an older copy with the new key
+
+    def _key_of(self, device: Device) -> bytes:
+        key = FileKeyStore(device.profile).load("current") or b""
+        self._keys.add(key)
+        return key
 
     # ------------------------------------------------------------ the nightly backup
 
@@ -194,7 +209,7 @@ class Household(Home):
             self.night,
             device.name,
             owned=device.files,
-            readable=readable,
+            readable={} if self._key_of(device) in self._leaked else readable,
             keep_days=device.keep_days,
         )
 
