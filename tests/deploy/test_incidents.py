@@ -67,6 +67,9 @@ def test_an_incident_is_reported_with_its_cause_and_its_repair_works(stack, on_c
     assert incident.alert not in on_call.sent()
     try:
         assert name not in stack.must("incident", INCIDENT=name, CONFIRM="yes")
+        if name == "new-signing-key":
+            # This incident begins with hundreds of good calls, whose time depends on the machine.
+            wait_until(on_call.sees_bad_signatures, "a token is refused", ALERT_S, every_s=1)
         began = time.monotonic()
         wait_until(
             lambda: incident.alert in on_call.sent(),

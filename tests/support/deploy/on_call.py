@@ -78,6 +78,9 @@ class OnCall:
 
         wait_until(is_quiet, "the probe is served, and no page is pending", READY_S, every_s=1)
 
+    def sees_bad_signatures(self) -> bool:
+        return bool(self._query('quorumvault_tenant_tokens_total{result="signature"} > 0'))
+
     def rules(self) -> str:
         """The rules that Prometheus has loaded."""
         return str(get(f"{self._url}9090/api/v1/rules")["data"])
