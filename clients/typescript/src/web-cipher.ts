@@ -36,7 +36,8 @@ export class WebCipher {
   #filled = 0;
   /** Resolves when all segments so far have been released or dropped. It never rejects. */
   #released = Promise.resolve();
-  #hasStopped = false;
+  /** Why the stream has stopped before its end. */
+  #stopped?: { error: unknown };
 
   private constructor(
     private readonly direction: Direction,
@@ -68,10 +69,12 @@ export class WebCipher {
     // The rest is copied, because its owner may change the chunk while we wait for the cipher.
     let rest: Uint8Array = new Uint8Array(this.#collect(chunk));
     // A full segment waits for another byte, which shows that it is not the last.
-    while (rest.length > 0 && !this.#hasStopped) {
+    while (rest.length > 0 && !this.#stopped) {
       await this.#pass(false);
       rest = this.#collect(rest);
     }
+    // If this write succeeded, the writer's `close` would fail with a `TypeError` instead.
+    if (this.#stopped) throw this.#stopped.error;
   }
 
   async finish(): Promise<void> {
@@ -107,18 +110,18 @@ export class WebCipher {
   }
 
   /**
-   * Passes on a result or its error, without waiting for more input. An error goes only to the
-   * stream: if `flush` failed after a cancellation, the reader's `cancel` would fail too.
+   * Passes on a result or its error, without waiting for more input. It never throws, because
+   * if `flush` failed after a cancellation, the reader's `cancel` would fail too.
    */
   async #release(earlier: Promise<void>, result: Promise<Bytes>): Promise<void> {
     await Promise.allSettled([earlier, result]);
-    if (this.#hasStopped) return;
+    if (this.#stopped) return;
     try {
       const bytes = this.#header ? concat(this.#header, await result) : await result;
       this.#header = undefined;
       if (bytes.length > 0) this.output.enqueue(bytes); // Throws if the stream has been cancelled.
     } catch (error) {
-      this.#hasStopped = true;
+      this.#stopped = { error };
       this.output.error(error);
       this.core.invoke({ op: "close", handle: this.#handle });
     }

@@ -148,6 +148,16 @@ for (const cipher of ["WebCrypto", "the core's cipher"]) {
       await assert.rejects(writer.closed, sdk.DamagedFileError);
     });
 
+    check("a writer that writes a damaged file and closes it gets the file's error", async () => {
+      for (const [file, message] of Object.values(DAMAGED)) {
+        const { readable, writable } = decryption();
+        const writer = writable.getWriter();
+        const read = assert.rejects(readable.pipeTo(new WritableStream()), { message });
+        const written = writer.write(file).then(() => writer.close());
+        await Promise.all([read, assert.rejects(written, { name: "DamagedFileError", message })]);
+      }
+    });
+
     check("a writer may use its buffer again, also a shared one", async () => {
       const { readable, writable } = encryption();
       const file = through(decryption(), readable);
