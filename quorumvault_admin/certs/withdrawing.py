@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
+from statistics import median_low
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -14,6 +15,7 @@ from quorumvault_admin.audit.commands import FILE_NAME, record_command
 from quorumvault_admin.certs import key_pair
 from quorumvault_admin.certs.issuing import check_name
 from quorumvault_admin.client import CALL_TIMEOUT_S, AdminClient, CallRefused
+from quorumvault_admin.clock import NodeClocks, describe_offset, own_clock
 from quorumvault_admin.directory import FILE_ERRORS, exclusive, load
 from quorumvault_admin.errors import DegradedError, translating
 from quorumvault_engines.inputs.keys import read_certificates
@@ -26,6 +28,9 @@ if TYPE_CHECKING:
 
     from node.withdrawals import Withdrawals
     from quorumvault_admin.clock import ClockCheck
+
+NOTABLE_OFFSET_S: Final = 60.0
+"""A smaller difference between the clocks may only be the wait for a node that does not answer."""
 
 
 @translating(FILE_ERRORS)
@@ -45,7 +50,8 @@ def withdraw(
         client = AdminClient.from_directory(directory, cluster.nodes)
         new = {}
         if names:
-            clock.against_nodes(client.statuses())
+            clock.against_nodes(statuses := client.statuses())
+            _warn_of_offset(NodeClocks.of(statuses), clock.warn)
             _warn(directory, cluster.cluster_id, names, clock.warn)
             record_command(directory, "certs withdraw", operators=" ".join(names))
             # A certificate's date has whole seconds. So cover this second, and let it pass.
@@ -71,6 +77,19 @@ def withdraw(
             f"node {', '.join(failed)} may still accept withdrawn certificates: remove the cause "
             f"above, then run 'quorumvault certs withdraw {shell_word(directory)}'"
         )
+
+
+def _warn_of_offset(clocks: NodeClocks, warn: Callable[[str], None]) -> None:
+    """Say what a wrong clock does to the withdrawal, even if other commands tolerate that clock."""
+    ahead_s = -median_low(clocks.ahead_s.values() or [0.0])
+    found = f"{own_clock()} is {describe_offset(ahead_s)} those of the nodes"
+    if ahead_s < -NOTABLE_OFFSET_S:
+        warn(
+            f"{found}, so certificates that another machine has issued in that time may stay "
+            "valid: correct the wrong clock, and repeat this command"
+        )
+    elif ahead_s > NOTABLE_OFFSET_S:
+        warn(f"{found}, so certificates that another machine issues in that time are refused too")
 
 
 def _warn(

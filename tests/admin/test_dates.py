@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 from cluster.transport import certificates
 from node.monitoring.verdict import Silent
 from quorumvault_admin import clock
-from quorumvault_admin.certs import key_pair
+from quorumvault_admin.certs import key_pair, withdrawing
 from quorumvault_admin.client import AdminClient
 from quorumvault_admin.create import create_cluster
 from quorumvault_admin.errors import InvalidInputError
@@ -193,3 +193,23 @@ def test_the_commands_warn_two_years_before_the_ca_ends(created, tmp_path, days_
     left = key_pair.certificate(directory / "ada/cert.pem").not_valid_after_utc
     assert round((left.timestamp() - time.time()) / DAY_S) == min(398, days_left)
     assert f"valid for {min(398, days_left)} days" in said
+
+
+@pytest.mark.parametrize(
+    ("nodes_ahead_s", "option", "effect"),
+    [
+        (590, "", "stay valid"),
+        (DAY_S, "--trust-clock", "stay valid"),
+        (-590, "", "are refused too"),
+        (2, "", None),
+    ],
+)
+def test_a_withdrawal_says_what_a_wrong_clock_does_to_it(
+    directory, nodes_say, monkeypatch, nodes_ahead_s, option, effect
+):
+    nodes_say(nodes_ahead_s)
+    monkeypatch.setattr(withdrawing, "_send", lambda _, ours, nodes: dict.fromkeys(nodes, ours))
+    done = CliRunner().invoke(app, words(f"certs withdraw DIR --operator ada {option}", directory))
+    said = " ".join(done.stderr.split())
+    assert done.exit_code == 0, done.exception
+    assert effect in said if effect else "the clock" not in said, said
