@@ -25,6 +25,10 @@ OUTAGE: Final = {"alertname": "NoLeader", "severity": "page"}
 maintenance of one node does not match these labels."""
 
 
+class _TurnedAwayError(Exception):
+    """The server wants a login, or redirects, as a proxy with a login page does."""
+
+
 class _Config(Struct):
     original: str
     """Alertmanager's configuration as YAML. Alertmanager generates this text, so it has no comments
@@ -72,6 +76,9 @@ def examine(url: str | None) -> list[Finding]:
     try:
         config = _get(url, "status", _Status).config.original
         silences = _get(url, "silences", list[_Silence])
+    except _TurnedAwayError as error:
+        step = "give --alertmanager an address that needs no login and does not redirect"
+        return [warn(CHECK, f"not checked, because the address answers with status {error}", step)]
     except (Unintelligible, msgspec.DecodeError, UnicodeError) as error:
         found = f"Alertmanager gives no usable answer: {cut(str(error))}"
         return [warn(CHECK, found, "start it, or give its address with --alertmanager")]
@@ -94,6 +101,8 @@ def _get(url: str, name: str, kind: type[T]) -> T:
     answer = https.request(trusting(None), address, "GET", None, TIMEOUT_S)
     if isinstance(answer, Silent):
         raise Unintelligible(answer.reason)
+    if answer.status in {401, 403} or 300 <= answer.status < 400:
+        raise _TurnedAwayError(answer.status)
     if answer.status != 200:
         raise Unintelligible(f"it answers with status {answer.status}")
     return msgspec.json.decode(answer.body, type=kind)

@@ -7,6 +7,7 @@ import re
 import subprocess
 from collections import defaultdict
 from contextlib import suppress
+from http.server import BaseHTTPRequestHandler
 
 import httpx
 import pytest
@@ -14,6 +15,7 @@ import yaml
 
 from chaos.local.cluster import PortBlock
 from quorumvault_admin.doctor import alerting
+from tests.support.browser_tab import serving
 from tests.support.deploy.prometheus_rules import ALERTS
 from tests.support.deploy.replay import ROUTES
 from tests.support.deploy.watch import program
@@ -165,3 +167,15 @@ def test_doctor_names_only_the_silences_that_hide_an_outage(api):
 
 def test_doctor_never_calls_notifications_well_that_it_could_not_check():
     assert [alerting.examine(url)[0].level for url in (None, "no URL")] == ["warn", "warn"]
+
+
+@pytest.mark.parametrize("status", [302, 401, 403, 502])
+def test_doctor_does_not_advise_to_start_an_alertmanager_that_wants_a_login(status):
+    class Proxy(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(status)
+
+    with serving(Proxy) as url:
+        (finding,) = alerting.examine(url)
+    assert (finding.level, f"status {status}" in finding.found) == ("warn", True)
+    assert ("start it" if status == 502 else "needs no login") in finding.next_step
