@@ -140,6 +140,24 @@ def test_a_new_key_after_a_leak_is_killed_at_each_request(tmp_path, seed):
     assert [count for count, _ in itertools.groupby(expected_files)] == [2, 1, 2]
 
 
+@pytest.mark.parametrize("seed", [1, 0], ids=["digits", "password"])
+def test_a_device_that_keeps_a_leaked_key_is_found(tmp_path, monkeypatch, seed):
+    """The laptop's next backup erases what such a device has stored."""
+    monkeypatch.setattr("quorumvault.backup.operations.back_up._check_not_leaked", Mock())
+    home = Household(tmp_path, seed)
+    with home.clock.virtual(), repeatable(0):
+        phone, laptop = (home.add(name, ["photos"], 30) for name in ("phone", "laptop"))
+        for device in (phone, laptop):
+            home.write(device, "photos/1.jpg")
+            home.turn_on(device)
+            home.back_up(device)
+        home.new_key(laptop, leaked=True)
+        home.next_night(Mock())
+        home.back_up(laptop)
+        with pytest.raises(LostError, match="of phone"):
+            check(home)
+
+
 @pytest.mark.slow
 def test_a_seed_stores_the_same_objects_at_the_same_times():
     def stored():

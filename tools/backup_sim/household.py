@@ -50,7 +50,8 @@ class Household(Home):
         self._rolled_back: dict[bytes, int] = {}
         self._keys: set[bytes] = set()
         self._leaked: set[bytes] = set()
-        """The keys that `new-key --leaked` has replaced. The owner gives up their backups."""
+        """The keys that an interrupted `new-key --leaked` has replaced. Other devices may not have
+        been told, and the owner gives up their backups."""
         self._copy_storage()
 
     def trouble(self, kind: str, nights: int) -> None:
@@ -140,7 +141,7 @@ class Household(Home):
     def new_key(self, device: Device, *, leaked: bool) -> None:
         """Replace the key of a device."""
         readable, old = device.readable(), self._key_of(device)
-        earlier = set(self._keys)
+        untold = set(self._keys)
         if leaked:
             self.expected.last_owned.clear()
         try:
@@ -152,17 +153,18 @@ class Household(Home):
                     workers=WORKERS,
                     leaked=leaked,
                 )
+            untold.clear()  # The storage now tells every device to take the new key.
             self._expect(device, readable)
         finally:  # A call that failed or was killed may have replaced the key too.
             if self._key_of(device) != old:
                 self._copy_storage()  # Nobody could open an older copy with the new key.
                 if leaked:
-                    self._leaked |= earlier
+                    self._leaked |= untold
         self.commands["new-key --leaked" if leaked else "new-key"] += 1
 
-    def _key_of(self, device: Device) -> bytes:
-        key = FileKeyStore(device.profile).load("current") or b""
-        self._keys.add(key)
+    def _key_of(self, device: Device) -> bytes | None:
+        if (key := FileKeyStore(device.profile).load("current")) is not None:
+            self._keys.add(key)
         return key
 
     # ------------------------------------------------------------ the nightly backup
