@@ -108,12 +108,19 @@ def _start(text: str) -> datetime:
     No zone is assumed, because a wrong one could bring back keys that their owners deleted on
     purpose.
     """
+    start = None
     with contextlib.suppress(ValueError, OverflowError):
-        if (start := parse_time(text).start).tzinfo and start.astimezone(UTC) <= datetime.now(UTC):
-            return start
-    raise InputError(
-        f"--since {text[:40]!r}: give a past time with its zone, such as 2026-12-24T18:30:00Z"
-    )
+        if (given := parse_time(text).start).tzinfo:
+            start = given.astimezone(UTC)
+    where, now = f"--since {text[:40]!r}", datetime.now(UTC)
+    if start is None:
+        raise InputError(f"{where}: give a past time with its zone, such as 2026-12-24T18:30:00Z")
+    if start > now:
+        raise InputError(
+            f"{where} is ahead of this computer's clock, which shows {timestamp(now.timestamp())};"
+            " check the time's zone, or set the clock if it is slow"
+        )
+    return start
 
 
 def _listed(options: VaultOptions, source: str) -> list[str]:

@@ -60,7 +60,7 @@ def test_a_list_that_could_be_misread_is_refused(tmp_path, content, cause):
         ("--accounts=list", "needs --since"),
         ("--account=a --since=2026-12-24T18:30", "with its zone"),
         ("--account=a --since=2026-12-24", "with its zone"),
-        ("--account=a --since=2999-12-24T18:30Z", "a past time"),
+        ("--account=a --since=2999-12-24T18:30Z", "this computer's clock, which shows 2"),
         ("--account=a --since=0001-01-01T00:00+01:00", "a past time"),
         ("--accounts=list --since=2026-12-24T18:30Z --account=a", "excludes --account"),
         ("--accounts=list --since=2026-12-24T18:30Z --token-file=t", "token files"),
