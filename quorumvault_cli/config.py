@@ -51,14 +51,20 @@ def validate(
     start lacks the room to move or convert the stores.
     """
     from cluster.membership import cluster_file
+    from node import withdrawals
     from node.config import account_names, preflight
     from quorumvault_admin.doctor import gather, ip_versions
+    from quorumvault_engines.inputs import InputError
 
     loaded = _load(config, probe=not offline).config
     in_use = account_names.remembered(loaded.data_dir)
     for line in account_names.unconfirmed(in_use, loaded.tenants).values():
         raise Failure(f"configuration {config}: {line}", Exit.USAGE)
     problems = list(preflight.problems(loaded))
+    try:
+        withdrawals.read(loaded.cluster_file.parent)
+    except InputError as error:
+        problems.append(str(error))
     if not problems:
         cluster = cluster_file.load(loaded.cluster_file)
         if (move := gather.move(loaded, cluster.shards)) and move.refusal:

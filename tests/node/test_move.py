@@ -283,6 +283,17 @@ def test_a_conversion_without_room_changes_no_store(old_node, monkeypatch, free,
     assert words in refusal(old_node, 2, EXIT_CONFIGURATION)
 
 
+def test_validate_finds_a_list_of_withdrawals_that_would_stop_the_next_start(old_node, monkeypatch):
+    old_node.configure(2)
+    monkeypatch.setattr("node.config.preflight.mismatches", lambda *_: ())  # The ports are others.
+    (path := old_node.folder / "withdrawn.json").write_text('{"ada": ')
+    try:
+        with pytest.raises(Failure, match=r"withdrawn\.json is unreadable"):
+            command("config", "validate", "--config", old_node.config, "--strict", "--offline")
+    finally:
+        path.unlink()
+
+
 def test_doctor_and_validate_check_the_room_for_a_conversion(old_node, monkeypatch):
     """`site apply` and `make roll` run this validation before they stop the node."""
     old_node.configure(2)
