@@ -54,18 +54,21 @@ class NodeClocks:
         )
 
     @property
-    def correction_s(self) -> float:
+    def agreed_s(self) -> float:
         """The seconds to add to this machine's time in order to get the nodes' time.
 
-        It is 0 unless at least three nodes differ from this machine in the same direction, by more
-        than the tolerance. It is then the largest offset that three nodes reach, which for five
-        nodes is the median.
+        It is 0 unless at least three nodes differ from this machine in the same direction. It is
+        then the largest offset that three nodes reach, which for five nodes is the median.
         """
         offsets = sorted(self.ahead_s.values())
         if len(offsets) < AGREEING_NODES:
             return 0.0
-        agreed = max(0.0, offsets[-AGREEING_NODES]) + min(0.0, offsets[AGREEING_NODES - 1])
-        return agreed if abs(agreed) > TOLERANCE_S else 0.0
+        return max(0.0, offsets[-AGREEING_NODES]) + min(0.0, offsets[AGREEING_NODES - 1])
+
+    @property
+    def correction_s(self) -> float:
+        """The same as `agreed_s`, but 0 within the tolerance."""
+        return self.agreed_s if abs(self.agreed_s) > TOLERANCE_S else 0.0
 
     @property
     def own_offset_s(self) -> float:

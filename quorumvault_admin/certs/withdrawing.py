@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from concurrent.futures import ThreadPoolExecutor
-from statistics import median_low
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -51,12 +50,10 @@ def withdraw(
         new = {}
         if names:
             clock.against_nodes(statuses := client.statuses())
-            _warn_of_offset(NodeClocks.of(statuses), clock.warn)
+            behind_s = 0.0 if clock.trusted else NodeClocks.of(statuses).agreed_s
             _warn(directory, cluster.cluster_id, names, clock.warn)
             record_command(directory, "certs withdraw", operators=" ".join(names))
-            # A certificate's date has whole seconds. So cover this second, and let it pass.
-            new = dict.fromkeys(names, before := int(time.time()) + 1)
-            time.sleep(max(0.0, before - time.time()))
+            new = dict.fromkeys(names, _time_of_withdrawal(behind_s, clock.warn))
         ours = withdrawals.add(directory, new)
         # The new names come first, because a node's trail records only the beginning of a body.
         answers = _send(client, new | ours, client.nodes)
@@ -79,17 +76,20 @@ def withdraw(
         )
 
 
-def _warn_of_offset(clocks: NodeClocks, warn: Callable[[str], None]) -> None:
-    """Say what a wrong clock does to the withdrawal, even if other commands tolerate that clock."""
-    ahead_s = -median_low(clocks.ahead_s.values() or [0.0])
-    found = f"{own_clock()} is {describe_offset(ahead_s)} those of the nodes"
-    if ahead_s < -NOTABLE_OFFSET_S:
+def _time_of_withdrawal(behind_s: float, warn: Callable[[str], None]) -> int:
+    """Return the later of this machine's time and the nodes', which is `behind_s` ahead of it.
+
+    An earlier time would spare a certificate that a machine with the right time has just issued.
+    """
+    if abs(behind_s) > NOTABLE_OFFSET_S:
         warn(
-            f"{found}, so certificates that another machine has issued in that time may stay "
-            "valid: correct the wrong clock, and repeat this command"
+            f"{own_clock()} is {describe_offset(-behind_s)} those of the nodes, so a new "
+            "certificate that is issued within that time is refused too: set the wrong clock"
         )
-    elif ahead_s > NOTABLE_OFFSET_S:
-        warn(f"{found}, so certificates that another machine issues in that time are refused too")
+    now = time.time() + max(0.0, behind_s)
+    # A certificate's date has whole seconds. So cover this second, and let it pass.
+    time.sleep(1 - now % 1)
+    return int(now) + 1
 
 
 def _warn(

@@ -12,6 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from cluster.transport import certificates
+from node import withdrawals
 from node.monitoring.verdict import Silent
 from quorumvault_admin import clock
 from quorumvault_admin.certs import key_pair, withdrawing
@@ -196,20 +197,23 @@ def test_the_commands_warn_two_years_before_the_ca_ends(created, tmp_path, days_
 
 
 @pytest.mark.parametrize(
-    ("nodes_ahead_s", "option", "effect"),
+    ("nodes_ahead_s", "option", "later_s", "warning"),
     [
-        (590, "", "stay valid"),
-        (DAY_S, "--trust-clock", "stay valid"),
-        (-590, "", "are refused too"),
-        (2, "", None),
+        (590, "", 590, "is refused too"),
+        (20, "", 20, ""),
+        (0, "", 0, ""),
+        (-590, "", 0, "is refused too"),
+        (DAY_S, "--trust-clock", 0, "set the clock that is wrong"),
     ],
 )
-def test_a_withdrawal_says_what_a_wrong_clock_does_to_it(
-    directory, nodes_say, monkeypatch, nodes_ahead_s, option, effect
+def test_a_withdrawal_is_dated_by_the_later_of_both_clocks(
+    directory, nodes_say, monkeypatch, nodes_ahead_s, option, later_s, warning
 ):
     nodes_say(nodes_ahead_s)
     monkeypatch.setattr(withdrawing, "_send", lambda _, ours, nodes: dict.fromkeys(nodes, ours))
+    began = time.time()
     done = CliRunner().invoke(app, words(f"certs withdraw DIR --operator ada {option}", directory))
     said = " ".join(done.stderr.split())
     assert done.exit_code == 0, done.exception
-    assert effect in said if effect else "the clock" not in said, said
+    assert began <= withdrawals.read(directory)["ada"] - later_s <= time.time() + 1
+    assert warning in said if warning else "the clock" not in said, said
