@@ -14,6 +14,7 @@ from tests.support.deploy.compose_stack import (
     own_stack,
     vault,
 )
+from tests.support.deploy.users import delete_and_undo, users_calling
 from tests.support.releases import COMMITS, LATEST
 
 pytestmark = [pytest.mark.gate, pytest.mark.timeout(7200)]
@@ -41,17 +42,23 @@ def images(stack) -> list[str]:
     return docker("inspect", "--format", "{{.Config.Image}}", *stack.containers).split()
 
 
-def test_a_stack_of_the_last_release_is_rolled_and_goes_back(stack):
+def test_a_stack_of_the_last_release_is_rolled_back_and_forth_and_finalized(stack):
     released = up_as_released(stack, LATEST)
     connection = stack.connection
-    stack.must("roll", QUORUMVAULT_IMAGE=stack.image)
-    assert images(stack) == [stack.image] * 5
-    kept(stack)
-    stack.must("roll", SEATS="1", IMAGE=released)
-    assert images(stack) == [released, *[stack.image] * 4]
-    assert stack.connection == connection
-    kept(stack)
-    stack.must("roll", SEATS="1")
+    with users_calling(stack.connection_file):
+        stack.must("roll", QUORUMVAULT_IMAGE=stack.image)
+        assert images(stack) == [stack.image] * 5
+        kept(stack)
+        stack.must("roll", SEATS="1", IMAGE=released)
+        assert images(stack) == [released, *[stack.image] * 4]
+        stack.must("roll", IMAGE=released)
+        assert images(stack) == [released] * 5
+        assert stack.connection == connection
+        kept(stack)
+        stack.must("roll")
+        assert images(stack) == [stack.image] * 5
+        stack.must("finalize", CONFIRM="yes")
+    delete_and_undo(stack.connection_file)
     assert_signing_keys(stack)
 
 

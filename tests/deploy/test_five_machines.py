@@ -13,7 +13,8 @@ from quorumvault._constants import VERSION
 from quorumvault_admin.site.host import SOFTHSM
 from tests.support.deploy.builds import ENVIRONMENT, released_commands, released_package
 from tests.support.deploy.compose_stack import READY_S, SEATS
-from tests.support.deploy.coordinator import record_command
+from tests.support.deploy.coordinator import allow_undo, record_command
+from tests.support.deploy.users import delete_and_undo, users_calling
 from tests.support.docs.pages import ROOT, blocks
 from tests.support.machine import claim
 from tests.support.releases import LATEST
@@ -125,7 +126,7 @@ def prod(tmp_path):
         remove()
 
 
-def test_machines_of_the_last_release_are_upgraded_and_keep_their_key(prod):
+def test_machines_of_the_last_release_are_upgraded_go_back_and_are_finalized(prod):
     def wait_until_healthy() -> None:
         status = functools.partial(run, prod, "quorumvault cluster status", succeeds=None)
         wait_until(lambda: "2 more nodes may fail" in status(), "two may fail", READY_S, every_s=1)
@@ -134,6 +135,16 @@ def test_machines_of_the_last_release_are_upgraded_and_keep_their_key(prod):
         said = run(prod, f"on {number} sudo quorumvault-local metrics build_info")
         return re.search(r'version="([\d.]+)', said)[1]
 
+    def roll(package: Path | str, commands: str) -> set[str]:
+        for number in NAMES:
+            on_machine = (f"on {number} {each}" for each in commands.splitlines())
+            run(prod, f"send {number} {package}", *on_machine)
+            wait_until_healthy()
+        return {running_version(seat) for seat in SEATS}
+
+    def hand_out(command: str) -> None:
+        run(prod, f"coordinator {command}", *(f"apply {x} {name}" for x, name in NAMES.items()))
+
     released = f"export PATH={released_commands()}:$PATH"
     assert LATEST in run(prod, REHEARSE, released, "quorumvault --version").splitlines()[-1]
     run(prod, released, *installation(released_package()))
@@ -141,13 +152,17 @@ def test_machines_of_the_last_release_are_upgraded_and_keep_their_key(prod):
     run(prod, released, f"{record_command(prod, 'register')} --state old-phone > stored")
 
     upgrade = blocks("docs/operate/upgrade.md")
-    commands = upgrade["1. Install the new release"][1].splitlines()
+    forward, (back,) = upgrade["1. Install the new release"][1], upgrade["2. Watch it, or go back"]
     assert {running_version(seat) for seat in SEATS} == {LATEST}
-    for number in NAMES:
-        run(prod, f"send {number} quorumvault.deb", *(f"on {number} {each}" for each in commands))
-        wait_until_healthy()
-    assert {running_version(seat) for seat in SEATS} == {VERSION}
-    run(prod, *upgrade["3. Finalize"], "on 9 systemctl is-active quorumvault-probe")
+    with users_calling(prod / "app.json"):
+        assert roll("quorumvault.deb", forward) == {VERSION}
+        assert roll(released_package(), back) == {LATEST}
+        assert roll("quorumvault.deb", forward) == {VERSION}
+        hand_out(*upgrade["3. Finalize"])
+        allow_undo(prod)
+        hand_out(*blocks("docs/operate/configure.md")["Change the tenants"])
+    delete_and_undo(prod / "app.json")
+    run(prod, "on 9 systemctl is-active quorumvault-probe")
     run(prod, f"{record_command(prod, 'recover')} --state new-phone > recovered")
     assert (prod / "recovered").read_text() == (prod / "stored").read_text() != ""
 

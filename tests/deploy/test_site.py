@@ -29,7 +29,7 @@ from quorumvault import connection
 from quorumvault_admin.certs import key_pair
 from tests.support.deploy.builds import released_image, released_monitoring_image
 from tests.support.deploy.compose_stack import READY_S, SEATS, docker
-from tests.support.deploy.coordinator import record_command
+from tests.support.deploy.coordinator import allow_undo, record_command
 from tests.support.deploy.operator import UID
 from tests.support.deploy.sites import (
     BESIDE_NODE,
@@ -49,6 +49,7 @@ from tests.support.deploy.sites import (
     answers,
     own_sites,
 )
+from tests.support.deploy.users import delete_and_undo, users_calling
 from tests.support.docs.pages import blocks
 from tests.support.long_tests import releases_since
 from tests.support.releases import folder_name, since
@@ -382,9 +383,19 @@ def probe_successes() -> int:
     return len(re.findall(r"(?m)^quorumvault_probe_success\S* 1(\.0)?$", page))
 
 
-def test_sites_of_the_last_release_are_upgraded_and_keep_their_key():
+def test_sites_of_the_last_release_are_upgraded_go_back_and_are_finalized():
     def images() -> set[str]:
         return set(docker("ps", "--format={{.Image}}", f"--filter=name={NAME}-").split())
+
+    def roll(image: str) -> set[str]:
+        for number in (*SEATS, SERVICES):
+            upgrade(sites, number, image)
+            sites.wait_until_healthy()
+        return images()
+
+    def hand_out_changed_files() -> None:
+        for number in (*SEATS, SERVICES):
+            sites.apply(number, INSTALL)
 
     released = {released_image(), released_monitoring_image()}
     with own_sites(released_image()) as sites:
@@ -398,11 +409,16 @@ def test_sites_of_the_last_release_are_upgraded_and_keep_their_key():
 
         sites.image = IMAGE
         sites.coordinator(*CREATE["1. Get the command"])
-        for number in (*SEATS, SERVICES):
-            upgrade(sites, number, IMAGE)
-            sites.wait_until_healthy()
-        assert images() == {IMAGE, MONITORING_IMAGE}
-        sites.coordinator(*UPGRADE["3. Finalize"])
+        with users_calling(sites.files / "app.json"):
+            assert roll(IMAGE) == {IMAGE, MONITORING_IMAGE}
+            assert roll(released_image()) == released
+            assert roll(IMAGE) == {IMAGE, MONITORING_IMAGE}
+            sites.coordinator(*UPGRADE["3. Finalize"])
+            hand_out_changed_files()
+            allow_undo(sites.files)
+            sites.coordinator(*blocks("docs/operate/configure.md")["Change the tenants"])
+            hand_out_changed_files()
+        delete_and_undo(sites.files / "app.json")
         assert record(sites, "recover") == key
         wait_until(lambda: probe_successes() == len(SEATS), "the probe logs in", READY_S)
 

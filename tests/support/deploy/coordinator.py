@@ -14,6 +14,12 @@ def words(folder: Path, seat: int) -> str:
     return "".join(each.read_text() for each in lists)
 
 
+def allow_undo(folder: Path) -> None:
+    """Give the app's key the right to undo deletions."""
+    tables, issuer = folder / "vault/tenants/tenants.toml", 'iss = "my-app"\n'
+    tables.write_text(tables.read_text().replace(issuer, f"{issuer}allow_undo = true\n"))
+
+
 def record_command(folder: Path, verb: str) -> str:
     """Write the app's connection file, and return a `record` command of its one user."""
     app = json.loads((folder / "vault/operator/connection.json").read_text())
