@@ -74,7 +74,8 @@ export class WebCipher {
       rest = this.#collect(rest);
     }
     // If this write succeeded, the writer's `close` would fail with a `TypeError` instead.
-    if (this.#stopped) throw this.#stopped.error;
+    // Only a failed stream has no desired size. A cancellation does not fail the write.
+    if (this.#stopped && this.output.desiredSize === null) throw this.#stopped.error;
   }
 
   async finish(): Promise<void> {

@@ -158,6 +158,14 @@ for (const cipher of ["WebCrypto", "the core's cipher"]) {
       }
     });
 
+    check("a write does not fail because the reader cancels meanwhile", async () => {
+      const { readable, writable } = decryption();
+      const [reader, writer] = [readable.getReader(), writable.getWriter()];
+      const cancelled = reader.read().then(() => reader.cancel("enough"));
+      await Promise.all([writer.write(sealed), cancelled]);
+      await assert.rejects(writer.closed, (reason) => reason === "enough");
+    });
+
     check("a writer may use its buffer again, also a shared one", async () => {
       const { readable, writable } = encryption();
       const file = through(decryption(), readable);
