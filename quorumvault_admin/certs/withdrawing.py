@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from quorumvault_admin.clock import ClockCheck
 
 NOTABLE_OFFSET_S: Final = 60.0
-"""A smaller difference between the clocks may only be the wait for a node that does not answer."""
+"""A withdrawal warns of a larger difference between the clocks, and waits for a smaller one."""
 
 
 @translating(FILE_ERRORS)
@@ -62,6 +62,9 @@ def withdraw(
             report(f"The nodes have also withdrawn {', '.join(learned)}.")
             behind = [n for n, each in answers.items() if isinstance(each, dict) and each != merged]
             answers |= _send(client, merged, behind)
+    # A certificate that this machine issues next must not be dated before the withdrawal.
+    if 0 < (wait_s := max(new.values(), default=0) - time.time()) <= NOTABLE_OFFSET_S + 1:
+        time.sleep(wait_s)
     for node, answer in answers.items():
         if isinstance(answer, str):
             report(f"{client.label(node)} {answer}")
@@ -86,10 +89,8 @@ def _time_of_withdrawal(behind_s: float, warn: Callable[[str], None]) -> int:
             f"{own_clock()} is {describe_offset(-behind_s)} those of the nodes, so a new "
             "certificate that is issued within that time is refused too: set the wrong clock"
         )
-    now = time.time() + max(0.0, behind_s)
-    # A certificate's date has whole seconds. So cover this second, and let it pass.
-    time.sleep(1 - now % 1)
-    return int(now) + 1
+    # A certificate's date has whole seconds, so the present second is included.
+    return int(time.time() + max(0.0, behind_s)) + 1
 
 
 def _warn(

@@ -200,7 +200,7 @@ def test_the_commands_warn_two_years_before_the_ca_ends(created, tmp_path, days_
     ("nodes_ahead_s", "option", "later_s", "warning"),
     [
         (590, "", 590, "is refused too"),
-        (20, "", 20, ""),
+        (3, "", 3, ""),
         (0, "", 0, ""),
         (-590, "", 0, "is refused too"),
         (DAY_S, "--trust-clock", 0, "set the clock that is wrong"),
@@ -216,4 +216,5 @@ def test_a_withdrawal_is_dated_by_the_later_of_both_clocks(
     said = " ".join(done.stderr.split())
     assert done.exit_code == 0, done.exception
     assert began <= withdrawals.read(directory)["ada"] - later_s <= time.time() + 1
+    assert warning or withdrawals.read(directory)["ada"] <= time.time(), "a new one would fail"
     assert warning in said if warning else "the clock" not in said, said
