@@ -46,9 +46,9 @@ def validate(
 ) -> None:
     """Check a node's TOML file, its environment variables and the keys of its tenants.
 
-    It refuses a change that would hide a tenant's accounts. It warns if the cluster file or a
-    certificate is unusable, if a listener's address differs from the cluster file, or if the next
-    start lacks the room to move or convert the stores.
+    It refuses a change that would hide a tenant's accounts. It warns if the cluster file,
+    `withdrawn.json` or a certificate is unusable, if a listener's address differs from the cluster
+    file, or if the next start lacks the room to move or convert the stores.
     """
     from cluster.membership import cluster_file
     from node import withdrawals
