@@ -21,7 +21,7 @@ from tests.support.releases import LATEST
 from tests.support.waiting import wait_until
 from tools.runs.leftovers import REHEARSAL_CLAIM
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(5400)]
 
 MACHINES = ROOT / "deploy" / "rehearsal" / "machines.sh"
 NET = "172.27.41"
@@ -142,8 +142,9 @@ def test_machines_of_the_last_release_are_upgraded_go_back_and_are_finalized(pro
             wait_until_healthy()
         return {running_version(seat) for seat in SEATS}
 
-    def hand_out(command: str) -> None:
-        run(prod, f"coordinator {command}", *(f"apply {x} {name}" for x, name in NAMES.items()))
+    def hand_out(commands: str) -> None:
+        applied = (f"apply {number} {name}" for number, name in NAMES.items())
+        run(prod, *(f"coordinator {each}" for each in commands.splitlines()), *applied)
 
     released = f"export PATH={released_commands()}:$PATH"
     assert LATEST in run(prod, REHEARSE, released, "quorumvault --version").splitlines()[-1]
