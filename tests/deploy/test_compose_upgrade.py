@@ -53,7 +53,8 @@ def test_a_stack_of_the_last_release_is_rolled_back_and_forth_and_finalized(stac
         assert images(stack) == [released, *[stack.image] * 4]
         stack.must("roll", IMAGE=released)
         assert images(stack) == [released] * 5
-        assert stack.connection == connection
+        # Operators gain Alertmanager's address, but nothing changes for apps.
+        assert stack.connection | {"admin": None} == connection | {"admin": None}
         kept(stack)
         stack.must("roll")
         assert images(stack) == [stack.image] * 5
