@@ -10,6 +10,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from quorumvault.backup.archiver import (
     database_copy,
     databases,
     schedule,
+    source_file,
     spool,
     sqlite_locks,
 )
@@ -276,8 +278,13 @@ def test_without_a_copy_a_resting_database_and_the_other_files_are_saved(
 
 def test_a_backup_that_is_cancelled_under_its_lock_releases_it(home, open_app, monkeypatch):
     app, stop = open_app("delete"), threading.Event()
-    after_each(monkeypatch, os, "preadv", app.commit)
-    after_each(monkeypatch, sqlite_locks, "_acquire", stop.set)
+    after_each(monkeypatch, os, "preadv", lambda: stop.is_set() or app.commit())
+
+    def cancel():
+        stop.set()
+        time.sleep(source_file.FRESH_NS / 1e9)  # The backup then reads on without a wait.
+
+    after_each(monkeypatch, sqlite_locks, "_acquire", cancel)
     with pytest.raises(Cancelled):
         home.back_up(stop=stop)
     app.commit()
