@@ -148,7 +148,7 @@ _READS = {
         "clients/tests/java/*",
     ),
     "compose-chaos": _pages("apps", "chaos-tests"),
-    "debian": _pages("operate", "certificates create install replace upgrade"),
+    "debian": _pages("operate", "certificates configure create install replace upgrade"),
     "nodes": (
         "README.md",
         *_APPS_PAGES,
