@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 MARK = "pytest.mark." + "gate"  # In one piece, it would make this a file of the gate.
 PROSE, BLOCK = "Prose with `make up`.", "```sh\ntrue\n```"
 NOT_RUN = {
-    "sites": {"docs/operate/audit.md", "docs/operate/configure.md"},
+    "sites": {"docs/operate/audit.md"},
 }
 """The pages that only other tests in the files of a part run."""
 

@@ -138,6 +138,7 @@ _READS = {
     "incidents": ("tests/support/deploy/on_call.py",),
     "sites": (
         *_pages("operate", "backups certificates create disaster-recovery replace site upgrade"),
+        "docs/operate/configure.md",
         "docs/reference/local.md",
         "tests/support/deploy/sites.py",
     ),
