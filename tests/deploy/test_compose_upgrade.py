@@ -53,8 +53,9 @@ def test_a_stack_of_the_last_release_is_rolled_back_and_forth_and_finalized(stac
         assert images(stack) == [released, *[stack.image] * 4]
         stack.must("roll", IMAGE=released)
         assert images(stack) == [released] * 5
-        # Operators gain Alertmanager's address, but nothing changes for apps.
-        assert stack.connection | {"admin": None} == connection | {"admin": None}
+        rewritten = stack.connection
+        del rewritten["admin"]["alertmanager_url"]  # The last release does not write this field.
+        assert rewritten == connection
         kept(stack)
         stack.must("roll")
         assert images(stack) == [stack.image] * 5
