@@ -209,9 +209,9 @@ def test_the_commands_warn_two_years_before_the_ca_ends(created, tmp_path, days_
 def test_a_withdrawal_is_dated_by_the_later_of_both_clocks(
     directory, nodes_say, monkeypatch, nodes_ahead_s, option, later_s, warning
 ):
+    began = time.time()
     nodes_say(nodes_ahead_s)
     monkeypatch.setattr(withdrawing, "_send", lambda _, ours, nodes: dict.fromkeys(nodes, ours))
-    began = time.time()
     done = CliRunner().invoke(app, words(f"certs withdraw DIR --operator ada {option}", directory))
     said = " ".join(done.stderr.split())
     assert done.exit_code == 0, done.exception
