@@ -112,6 +112,15 @@ def test_the_storage_is_rolled_back_at_each_request_of_a_backup(tmp_path, keep_d
     assert [count for count, _ in itertools.groupby(expected_files)] == [2, left]
 
 
+def two_devices_with_backups(home):
+    phone, laptop = (home.add(name, ["photos"], 30) for name in ("phone", "laptop"))
+    for device in (phone, laptop):
+        home.write(device, "photos/1.jpg")
+        home.turn_on(device)
+        home.back_up(device)
+    return phone, laptop
+
+
 @pytest.mark.search
 @pytest.mark.parametrize("seed", [1, 0], ids=["digits", "password"])
 def test_a_new_key_after_a_leak_is_killed_at_each_request(tmp_path, seed):
@@ -120,11 +129,7 @@ def test_a_new_key_after_a_leak_is_killed_at_each_request(tmp_path, seed):
     for request in itertools.count():
         home = Household(tmp_path / str(request), seed)
         with home.clock.virtual(), repeatable(0):
-            phone, laptop = (home.add(name, ["photos"], 30) for name in ("phone", "laptop"))
-            for device in (phone, laptop):
-                home.write(device, "photos/1.jpg")
-                home.turn_on(device)
-                home.back_up(device)
+            phone, laptop = two_devices_with_backups(home)
             home.drive.interrupt("laptop", request, Mock(side_effect=Killed))
             home.attempt(partial(home.new_key, leaked=True), laptop)
             if home.commands:
@@ -146,11 +151,7 @@ def test_a_device_that_keeps_a_leaked_key_is_found(tmp_path, monkeypatch, seed):
     monkeypatch.setattr("quorumvault.backup.operations.back_up._check_not_leaked", Mock())
     home = Household(tmp_path, seed)
     with home.clock.virtual(), repeatable(0):
-        phone, laptop = (home.add(name, ["photos"], 30) for name in ("phone", "laptop"))
-        for device in (phone, laptop):
-            home.write(device, "photos/1.jpg")
-            home.turn_on(device)
-            home.back_up(device)
+        _, laptop = two_devices_with_backups(home)
         home.new_key(laptop, leaked=True)
         home.next_night(Mock())
         home.back_up(laptop)
